@@ -18,6 +18,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, MembersArgs, Trial, fail, print};
+use quorum::tables::tables_in;
+
+use self::run::Engine;
 
 /// A leaderless key-value store. Each key has N replicas; a read needs R of them and a write needs W.
 #[derive(Parser)]
@@ -63,18 +66,23 @@ enum Command {
 
 /// Runs the command in the arguments of the process.
 pub fn main() -> ExitCode {
+    main_with(|config, directory, memory| config.with_tables(tables_in(directory, memory)))
+}
+
+/// Like [`main`], but `--disk-storage` uses `engine`. The default engine cannot run on simulated machines.
+pub fn main_with(engine: Engine) -> ExitCode {
     let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
     quorum::tables::capture_table_errors();
-    let done = begun.and_then(|()| command.carry_out());
+    let done = begun.and_then(|()| command.carry_out(engine));
     let failed = |error| fail("quorum", &error, client_commands::exit(&error).into());
     done.map_or_else(failed, |()| ExitCode::SUCCESS)
 }
 
 impl Command {
-    fn carry_out(self) -> anyhow::Result<()> {
+    fn carry_out(self, engine: Engine) -> anyhow::Result<()> {
         match self {
-            Self::Run(run) => run.run(),
+            Self::Run(run) => run.run(engine),
             Self::Dev(dev) => Ok(dev.run(Some("--redis"), hints)?),
             Self::Status(status) => status.run(),
             Self::Get(get) => get.run(),

@@ -24,10 +24,6 @@ pub(crate) fn roster(site: &Site, host: HostId) -> BTreeMap<Id, String> {
     table(site, host, "status").into_iter().map(|(id, row)| (id, address(row))).collect()
 }
 
-pub(crate) fn wanted_roster(site: &Site) -> BTreeMap<Id, String> {
-    site.members().into_iter().map(|(id, host)| (id, site.address(host))).collect()
-}
-
 /// Returns the number of nodes that vote or hold data, according to the node `id` on `host`.
 fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
     match site.program {
@@ -73,7 +69,7 @@ fn is_ready_between_elections(site: &Site, host: HostId) -> bool {
 
 /// Returns the first difference from the wanted cluster.
 pub(crate) fn check(site: &Arc<Site>) -> Result<(), String> {
-    let (members, wanted) = (site.members(), wanted_roster(site));
+    let (members, wanted) = (site.members(), site.wanted_roster());
     for &host in members.values() {
         if !is_ready_between_elections(site, host) {
             return Err(format!("the node on db-{host} is not ready"));

@@ -11,6 +11,7 @@
 
 mod certificates;
 mod clients;
+mod datacentres;
 pub mod embedded;
 mod failure;
 mod faults;
@@ -26,6 +27,7 @@ mod repair;
 mod report;
 mod run;
 mod site;
+mod tables;
 mod typing;
 
 pub use failure::Failure;

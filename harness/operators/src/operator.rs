@@ -7,8 +7,9 @@ use cluster::Rng;
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
+use crate::certificates::ROLES;
 use crate::plan::Mistake;
-use crate::site::{DATA, GLANCE, HostId, SECOND, Site, wait};
+use crate::site::{DATA, GLANCE, HostId, SECOND, Site, WITHOUT, wait};
 use crate::typing::mistype;
 
 /// The time that the operator waits for a node to become ready.
@@ -142,6 +143,7 @@ impl Operator {
             [&it.earlier_lines[..], std::slice::from_ref(&it.right_line)].concat()
         });
         let old = self.rng.pick(&earlier).filter(|old| has_peers(old) && *old != line).cloned();
+        let old = old.or_else(|| self.without_option(line));
         let old =
             old.filter(|_| self.slips(Mistake::OldCommandLine, "the command line is out of date"));
         let wrong = mistype(line, &mut self.rng)
@@ -162,6 +164,17 @@ impl Operator {
             twin.terminate();
             wait(&twin);
         }
+    }
+
+    /// Returns `line` as it was before the site introduced one of its options, if that mistake is still to be made.
+    fn without_option(&mut self, line: &str) -> Option<String> {
+        if self.mistake != Some(Mistake::OldCommandLine) {
+            return None;
+        }
+        let options = self.site.options.split("--").skip(1).map(str::trim);
+        // The roles restrict only the clients of one node, so no peer checks them.
+        let options = Vec::from_iter(options.filter(|it| !ROLES.contains(it)));
+        Some(format!("{line}{WITHOUT}--{}", self.rng.pick(&options)?))
     }
 
     /// May put a wrong directory in the place of the node's own.

@@ -17,7 +17,7 @@ pub(crate) enum Procedure {
     /// Adds machines, and removes as many.
     Swap,
     Readdress,
-    /// Moves the leadership, changes the weights or the roles of nodes, or aborts a layout change.
+    /// Moves the leadership, changes the weights, zones or roles of nodes, or aborts a layout change.
     Rebalance,
     /// Replaces a node whose files are damaged.
     Damage,
@@ -38,6 +38,7 @@ pub(crate) enum Mistake {
     Skip,
     Interrupt,
     Mistype,
+    /// Starts a node with its earlier arguments, or without an option that its peers have.
     OldCommandLine,
     /// Starts a replacement without `--join`, and with only its own address.
     OmitPeers,

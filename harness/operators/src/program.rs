@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use cluster::Rng;
 
+use crate::{datacentres, tables};
+
 pub(crate) const REDIS_PORT: u16 = 6379;
 
 /// A program under test.
@@ -28,7 +30,7 @@ impl Program {
             Self::Bully => bully::program::main(),
             Self::Raft => raft::program::main(),
             Self::Dlock => dlock::program::main(),
-            Self::Quorum => quorum::program::main(),
+            Self::Quorum => quorum::program::main_with(tables::attach),
         };
         (0..=u8::MAX).find(|&code| ExitCode::from(code) == exit).expect("an exit code is a byte")
     }
@@ -65,9 +67,12 @@ impl Program {
             }
             Self::Dlock => "--election-timeout 750ms".to_owned(),
             Self::Quorum => format!(
-                "--timeout 1s {} {}",
+                "--timeout 1s {} {} {} {}",
                 optional("--no-speculative-reads"),
-                optional("--replication 5 --read-quorum 3 --write-quorum 3")
+                optional("--disk-storage 16"),
+                optional("--hint-window 2s"),
+                ["", "", "--replication 5 --read-quorum 3 --write-quorum 3", datacentres::OPTIONS]
+                    [rng.index(4)]
             ),
         }
     }

@@ -16,7 +16,8 @@ const ROUNDS: usize = 8;
 /// The phrases with which a node asks for an empty directory.
 const EMPTY_IT: [&str; 3] = ["empty it", "move it away", "as after a lost disk"];
 /// The other phrases that name a remedy. The repair corrects all command lines and directories anyway.
-const REMEDIES: [&str; 12] = [
+const REMEDIES: &[&str] = &[
+    "at most half the lease",
     "check the addresses to join",
     "check the id and",
     "choose another id",
@@ -25,7 +26,11 @@ const REMEDIES: [&str; 12] = [
     "does not match the key",
     "enlarge the disk",
     "expected a distinct address for each node",
+    "expected each node in one datacentre",
     "expected each node once",
+    "expected nodes of the cluster",
+    "expected only the members",
+    "its number of nodes",
     "on this node only",
     "run the restore again",
     "stop the process that uses it",
@@ -33,8 +38,7 @@ const REMEDIES: [&str; 12] = [
 
 /// Checks that every message with which a node has exited names a remedy.
 pub(crate) fn check_refusals(site: &Site) -> Result<(), Failure> {
-    let has_remedy =
-        |words: &&String| EMPTY_IT.iter().chain(&REMEDIES).any(|it| words.contains(it));
+    let has_remedy = |words: &&String| EMPTY_IT.iter().chain(REMEDIES).any(|it| words.contains(it));
     match site.state().refusals.iter().find(|words| !has_remedy(words)) {
         Some(words) => Err(Failure::new("a refusal names no remedy", words)),
         None => Ok(()),
@@ -139,7 +143,7 @@ fn rosters(site: &Site, hosts: impl Iterator<Item = HostId>) -> BTreeSet<(Id, St
 
 /// Checks that no address in `listed` stems from the command line of another node.
 fn check_announced(site: &Site, listed: &BTreeSet<(Id, String)>) -> Result<(), Failure> {
-    let wanted = health::wanted_roster(site);
+    let wanted = site.wanted_roster();
     // `status` also contacts a node that has a wrong command line, and shows the further ids that this node lists.
     let are_lines_right = site.hosts(|it| it.is_enabled && it.line != it.right_line).is_empty();
     let is_foreign = |it: &&(Id, String)| {
@@ -160,7 +164,7 @@ pub(crate) fn check_confined(site: &Site) -> Result<(), Failure> {
 
 /// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
 fn repair_members(site: &Site) -> Result<(), Failure> {
-    let (members, wanted) = (site.members(), health::wanted_roster(site));
+    let (members, wanted) = (site.members(), site.wanted_roster());
     let listed = rosters(site, members.values().copied());
     check_announced(site, &listed)?;
     let run = |command: String| site.run(0, &format!("members {command}")).is_success();

@@ -10,9 +10,9 @@ use cluster::net::{NetNode, Remote, RemoteBuilder, Tls, TlsError};
 use machines::{Exit, Machine, Process, Tree, World};
 use platform::sync::lock;
 
-use crate::certificates;
 use crate::ledger::Ledger;
 use crate::program::Program;
+use crate::{certificates, datacentres};
 
 pub(crate) const CLUSTER: &str = "maps";
 /// The data directory of every node.
@@ -22,6 +22,8 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const GLANCE: Duration = Duration::from_millis(250);
 /// The timeout of the applications' calls.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Ends the arguments of a node, and precedes one of the site's options that this node lacks.
+pub(crate) const WITHOUT: &str = " # without ";
 const METRICS_PORT: u16 = 9001;
 /// The delay before the service manager restarts a node, as in the manual's systemd unit.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -65,6 +67,8 @@ pub(crate) struct State {
     /// The cluster that the operator wants.
     pub(crate) members: BTreeMap<Id, HostId>,
     pub(crate) last_id: Id,
+    /// Whether the first two nodes of each datacentre share a zone.
+    pub(crate) has_rack: bool,
     /// The addresses that a command or a node itself has given for each node.
     pub(crate) announced: BTreeSet<(Id, String)>,
     /// The ids that a restore has made voters, and that may have been mistyped.
@@ -83,6 +87,8 @@ pub(crate) struct Site {
     pub(crate) program: Program,
     pub(crate) options: String,
     uses_names: bool,
+    /// Whether `bully` prefers the lowest id.
+    has_priorities: bool,
     pub(crate) has_tls: bool,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
     state: Mutex<State>,
@@ -111,6 +117,7 @@ impl Site {
             program,
             options,
             uses_names,
+            has_priorities: program == Program::Bully && rng.below(3) == 0,
             has_tls,
             ledger: Arc::default(),
             state: Mutex::default(),
@@ -147,7 +154,36 @@ impl Site {
 
     /// Returns the number of members below which the operator removes none.
     pub(crate) fn members_min(&self) -> usize {
-        if self.options.contains("--replication 5") { 5 } else { 3 }
+        match option(&self.options, "--replication") {
+            _ if self.has_datacentres() => 2 * datacentres::REPLICAS,
+            Some(count) => count.parse().expect("the option is a number"),
+            None => 3,
+        }
+    }
+
+    /// Returns `true` if enough members would remain without `id`.
+    pub(crate) fn can_spare(&self, id: Id) -> bool {
+        let ids = Vec::from_iter(self.members().into_keys());
+        match self.has_datacentres() {
+            true => datacentres::neighbours(id, &ids).count() > datacentres::REPLICAS,
+            false => ids.len() > self.members_min(),
+        }
+    }
+
+    pub(crate) fn has_datacentres(&self) -> bool {
+        self.options.contains(datacentres::OPTIONS)
+    }
+
+    /// Returns the arguments of `run` that give the node `id` and `others` their datacentres or priorities, if any.
+    fn placement(&self, id: Id, others: impl Iterator<Item = Id>) -> String {
+        let ids = Vec::from_iter(BTreeSet::from_iter(others.chain([id])));
+        match self.program {
+            Program::Quorum if self.has_datacentres() => {
+                datacentres::arguments(&ids, self.state().has_rack)
+            }
+            Program::Bully if self.has_priorities => format!(" --priorities {}=200", ids[0]),
+            _ => String::new(),
+        }
     }
 
     /// Returns the machines for which `is_wanted` holds.
@@ -204,12 +240,23 @@ impl Site {
 
     /// Returns the arguments of `run` that list all members.
     pub(crate) fn listing_line(&self, id: Id) -> String {
-        listing(id, self.members().into_iter().map(|(id, host)| (id, self.address(host))))
+        self.line_with(id, self.wanted_roster())
+    }
+
+    /// Returns the arguments of `run` that list `nodes`.
+    pub(crate) fn line_with(&self, id: Id, nodes: BTreeMap<Id, String>) -> String {
+        let placement = self.placement(id, nodes.keys().copied());
+        listing(id, nodes) + &placement
+    }
+
+    pub(crate) fn wanted_roster(&self) -> BTreeMap<Id, String> {
+        self.members().into_iter().map(|(id, host)| (id, self.address(host))).collect()
     }
 
     /// Returns the arguments of `run` with which a node joins.
     pub(crate) fn joining_line(&self, id: Id, host: HostId) -> String {
         format!("--id {id} --join {} --advertise {}", self.contacts(host), self.address(host))
+            + &self.placement(id, self.members().into_keys())
     }
 
     /// Adds a line to the transcript.
@@ -238,7 +285,9 @@ impl Site {
         );
         let tls = self
             .tls_options(machine, &format!("n{}.{CLUSTER}", option(line, "--id").unwrap_or("0")));
-        self.spawn(machine, &format!("run {line} {fixed} {} {tls}", self.options))
+        let (line, omitted) = line.split_once(WITHOUT).unwrap_or((line, ""));
+        let options = self.options.replacen(omitted, "", 1);
+        self.spawn(machine, &format!("run {line} {fixed} {options} {tls}"))
     }
 
     /// Returns the options for the certificate `name`, if the site has TLS.

@@ -1,5 +1,6 @@
 //! The `run` command, which runs one node.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -7,7 +8,6 @@ use cluster::Settings;
 use cluster::call::Caller;
 use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
 use quorum::admin::Datacentre;
-use quorum::tables::tables_in;
 use quorum::{Config, Keyspace, Level, Replica, Store};
 use resp::Security;
 
@@ -24,6 +24,9 @@ const PARTING: Duration = Duration::from_secs(2);
 const STALL_MARGIN: Duration = Duration::from_secs(2);
 /// The keyspaces available to Redis clients, which expect a single value per key.
 const OF_ONE_VALUE: &[Keyspace] = &[Keyspace::Register, Keyspace::Latest, Keyspace::Cell];
+
+/// Adds a storage engine to a configuration, given the engine's directory and its memory in bytes.
+pub(super) type Engine = fn(Config, PathBuf, usize) -> Config;
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
@@ -83,9 +86,9 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn run(&self) -> anyhow::Result<()> {
+    pub(crate) fn run(&self, engine: Engine) -> anyhow::Result<()> {
         let listener = self.redis.listen(&self.serving, &self.redis_security)?;
-        let config = self.config();
+        let config = self.config(engine);
         let timeout = config.timeout();
         let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
         // The setting only applies to a node that has a Redis listener.
@@ -115,7 +118,7 @@ impl Run {
             .until_told(|_| frontend.into_iter().for_each(|frontend| frontend.retire(parting)))?)
     }
 
-    fn config(&self) -> Config {
+    fn config(&self, engine: Engine) -> Config {
         let (own, timeout) = match self.datacentres[..] {
             [] => (Level::Replicas(2), Duration::from_millis(500)),
             _ => (Level::Quorum, Duration::from_secs(1)),
@@ -138,12 +141,10 @@ impl Run {
         if let Some(mib) = self.disk_storage {
             // Half of the memory buffers recent writes, and the other half caches reads.
             let half = (mib as usize) << 19;
-            let tables = tables_in(self.serving.data().join("table"), half);
             // Hints also use memory. Anti-entropy repairs the writes whose hints do not fit.
             let hint_bytes_max = config.hint_bytes_max().min(half / 4);
-            config = config
-                .with_tables(tables)
-                .with_memory_max(half)
+            config = engine(config, self.serving.data().join("table"), half)
+                .with_memory_max(platform::limit("memory_max", half, 2 << 10..=32 << 10))
                 .with_hint_bytes_max(hint_bytes_max);
         }
         config
@@ -175,7 +176,10 @@ mod tests {
             run: Run,
         }
         let line = format!("run --id 1 --cluster test --nodes 1=127.0.0.1:1 --data none {options}");
-        Arguments::try_parse_from(line.split_whitespace()).expect("valid").run.config()
+        Arguments::try_parse_from(line.split_whitespace())
+            .expect("valid")
+            .run
+            .config(|config, _, _| config)
     }
 
     #[test]

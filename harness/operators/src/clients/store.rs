@@ -45,10 +45,13 @@ impl Life<'_> {
     }
 
     fn of_value(&self, key: &Key, rng: &mut Rng) -> Result<(), StoreError> {
+        // On-disk storage keeps a value above 16 KiB apart from its header.
+        let value = "first".repeat(if rng.below(4) == 0 { 4_000 } else { 1 });
         self.store
-            .put_at(key.clone(), "first", [Level::Quorum, Level::All][rng.index(2)])
+            .put_at(key.clone(), value.as_str(), [Level::Quorum, Level::All][rng.index(2)])
             .wait()?;
-        self.expect(key, Some("first"))?;
+        sleep(rng.span(SECOND / 100..=2 * SECOND));
+        self.expect(key, Some(&value))?;
         match rng.below(3) {
             0 => self.store.delete(key.clone()).wait()?,
             1 => self.store.delete_at(key.clone(), Level::All).wait()?,

@@ -29,7 +29,7 @@ pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
             .into_iter()
             .for_each(|it| collect(DATA.to_owned(), it, &mut files));
         let (path, bytes) = files.swap_remove(operator.rng.index(files.len()));
-        let (what, damaged) = damage(bytes, path.contains("/journal/"), &mut operator.rng);
+        let (what, damaged) = damage(bytes, is_log(&path), &mut operator.rng);
         site.note(format_args!("# fault: {path} on db-{host} {what}"));
         site.machine(host).put(&path, damaged.map(Tree::File).as_ref());
     }
@@ -41,6 +41,11 @@ pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
     operator.await_ready(host)
 }
 
+/// Returns `true` for the files of the node's log and of its simulated table.
+fn is_log(path: &str) -> bool {
+    path.contains("/journal/") || path.contains("/table/")
+}
+
 /// Adds the files with data in `tree` to `files`. A segment of the log counts three times.
 fn collect(path: String, tree: Tree, files: &mut Vec<(String, Vec<u8>)>) {
     match tree {
@@ -48,7 +53,7 @@ fn collect(path: String, tree: Tree, files: &mut Vec<(String, Vec<u8>)>) {
             .into_iter()
             .for_each(|(name, it)| collect(format!("{path}/{}", name.display()), it, files)),
         Tree::File(bytes) if bytes.iter().any(|&it| it != 0) && !path.contains("/.") => {
-            let count = if path.contains("/journal/") { 3 } else { 1 };
+            let count = if is_log(&path) { 3 } else { 1 };
             files.extend(std::iter::repeat_n((path, bytes), count));
         }
         _ => {}

@@ -93,8 +93,8 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
             continue;
         }
         // The list also has the nodes that are still being removed.
-        nodes.extend(health::wanted_roster(&site));
-        operator.start(host, &listing(id, nodes));
+        nodes.extend(site.wanted_roster());
+        operator.start(host, &site.line_with(id, nodes));
         match site.program {
             Program::Raft => operator.command(0, &format!("members renew {id}"))?,
             Program::Dlock => operator.command(0, &format!("readmit {id}"))?,
@@ -161,7 +161,7 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
     operator.await_ready(host).map(|()| (id, host))
 }
 
-fn change_layout(operator: &mut Operator) -> Result<(), Stalled> {
+pub(super) fn change_layout(operator: &mut Operator) -> Result<(), Stalled> {
     if operator.site.program == Program::Quorum {
         operator.command(0, &format!("layout {}", operator.site.member_ids()))?;
     }
@@ -178,7 +178,7 @@ pub(super) fn remove_machine(
     operator: &mut Operator,
     (id, host): (Id, HostId),
 ) -> Result<(), Stalled> {
-    if operator.site.members().len() <= operator.site.members_min() {
+    if !operator.site.can_spare(id) {
         return Ok(());
     }
     operator.site.state().members.remove(&id);
@@ -199,7 +199,12 @@ pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
     operator.rng.shuffle(&mut old);
     old.truncate(operator.rng.within(1..=2) as usize);
     old.iter().try_for_each(|_| add_machine(operator).map(drop))?;
-    old.into_iter().try_for_each(|member| remove_machine(operator, member))
+    old.iter().try_for_each(|&member| remove_machine(operator, member))?;
+    // A machine stays if its datacentre needs it.
+    if old.iter().any(|(id, _)| operator.site.members().contains_key(id)) {
+        change_layout(operator)?;
+    }
+    Ok(())
 }
 
 /// "Change an address", to another port or to another machine.

@@ -1,8 +1,8 @@
-//! The procedures that change the roles or the weights of nodes.
+//! The procedures that change the roles, weights or zones of nodes.
 
 use platform::thread::sleep;
 
-use super::machines::{add_machine, new_member, pick_member, remove_machine};
+use super::machines::{add, add_machine, change_layout, new_member, pick_member, remove_machine};
 use crate::faults;
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
@@ -21,6 +21,9 @@ pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
         (Program::Dlock, _) => {
             operator.command(0, &format!("remove {id}"))?;
             operator.command(0, &format!("readmit {id}"))?
+        }
+        (Program::Quorum, 1 | 2) if operator.site.has_datacentres() => {
+            return change_zones(operator);
         }
         (Program::Quorum, 0 | 1) => return abort_layout(operator),
         (Program::Quorum, _) => {
@@ -53,6 +56,22 @@ fn try_role(operator: &mut Operator, role: &str) -> Result<(), Stalled> {
     };
     serve().inspect_err(|_| _ = site.state().members.remove(&id))?;
     remove_machine(operator, member)
+}
+
+/// Moves nodes to other zones. A datacentre first gets a further node, so that data can move.
+fn change_zones(operator: &mut Operator) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    add(operator)?;
+    site.state().has_rack ^= true;
+    for id in site.members().into_keys() {
+        // A colleague may have moved or removed the node.
+        let Some(&host) = site.members().get(&id) else { continue };
+        let line = site.listing_line(id);
+        operator.stop(host);
+        operator.start(host, &line);
+        operator.await_ready(host)?;
+    }
+    change_layout(operator)
 }
 
 /// "Abort a layout change". The change may complete first, and the new node may crash during it.
