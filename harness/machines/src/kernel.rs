@@ -22,6 +22,7 @@ use crate::state::{Exit, Opened, Pid, State, ip};
 
 /// The Unix time at which every run starts.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+const EIO: i32 = 5;
 
 thread_local! {
     static CURRENT: OnceCell<Calls> = const { OnceCell::new() };
@@ -109,7 +110,13 @@ impl Calls {
             stall + state.rng.span(machine.sync_time_max / 4..=machine.sync_time_max)
         };
         self.wait(Box::new(|| false), span);
-        self.writing()?.state.disk(self.pid).sync(inode);
+        let state = &mut self.writing()?.state;
+        let machine = &mut state.machines[state.processes[self.pid].machine];
+        if let Some(left) = machine.syncs_left.take() {
+            machine.syncs_left =
+                Some(left.checked_sub(1).ok_or(io::Error::from_raw_os_error(EIO))?);
+        }
+        machine.disk.sync(inode);
         Ok(())
     }
 
@@ -127,7 +134,9 @@ impl Kernel for Calls {
     }
 
     fn wall_clock(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + EPOCH + self.shared.read_clock()
+        let state = &self.shared.lock().state;
+        let lag = state.machines[state.processes[self.pid].machine].clock_lag;
+        SystemTime::UNIX_EPOCH + EPOCH + self.shared.read_clock() - lag
     }
 
     fn random(&self) -> u64 {

@@ -127,6 +127,21 @@ impl Network {
         self.cuts.clear();
     }
 
+    /// Resets a random half of the connections of `machine`. The other ends notice when they send or probe.
+    pub(crate) fn reset(&mut self, machine: IpAddr) {
+        let is_own = |it: &Socket| it.local.is_some_and(|it| it.ip() == machine);
+        let own = self.sockets.iter().filter(|(_, it)| is_own(it));
+        for (fd, peer) in Vec::from_iter(own.filter_map(|(fd, it)| Some((*fd, it.peer?)))) {
+            if self.rng.below(2) == 0 {
+                self.sockets
+                    .entry(fd)
+                    .and_modify(|it| it.failure = Some(ErrorKind::ConnectionReset));
+                self.notify(fd);
+                self.probe_later(peer);
+            }
+        }
+    }
+
     fn is_reachable(&self, socket: &Socket) -> bool {
         let ends = socket.local.zip(socket.remote).map(|(from, to)| (from.ip(), to.ip()));
         ends.is_none_or(|ends| self.powered.contains(&ends.1) && !self.cuts.contains(&ends))

@@ -259,6 +259,21 @@ impl Machine {
         self.shared.lock().state.machines[self.index].stalled_until = self.shared.elapsed() + span;
     }
 
+    /// Makes one sync fail with `EIO`, after `count` further syncs. `None` cancels the failure.
+    pub fn fail_sync_after(&self, count: Option<u32>) {
+        self.shared.lock().state.machines[self.index].syncs_left = count;
+    }
+
+    /// Resets a random half of the machine's connections, and tells only this end.
+    pub fn reset_connections(&self) {
+        self.shared.lock().state.network.reset(self.ip());
+    }
+
+    /// Sets the wall clock to `lag` before the correct time.
+    pub fn set_clock_lag(&self, lag: Duration) {
+        self.shared.lock().state.machines[self.index].clock_lag = lag;
+    }
+
     /// Makes the disk full once files have been created or extended `room` more times. `None` removes the limit.
     pub fn limit_disk(&self, room: Option<u32>) {
         self.shared.lock().state.machines[self.index].disk.room = room;

@@ -28,7 +28,7 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
     let (machine, span) = (site.machine(host), rng.span(SECOND / 2..=5 * SECOND));
     let Some(process) = site.host(host, |it| it.process.clone()) else { return };
     let note = |what: &str| site.note(format_args!("# fault: db-{host} {what}"));
-    match rng.below(7) {
+    match rng.below(10) {
         kind @ (0 | 1) => {
             // Counting writes places the crash between two steps of whatever the node is doing.
             process.kill_after_writes(Some(rng.below(40) as u32));
@@ -60,6 +60,26 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
             machine.limit_disk(Some(rng.below(4) as u32));
             sleep(span);
             machine.limit_disk(None);
+        }
+        6 => {
+            note(&format!("may fail a sync within {span:.1?}"));
+            machine.fail_sync_after(Some(rng.below(8) as u32));
+            sleep(span);
+            machine.fail_sync_after(None);
+        }
+        7 => {
+            note("loses connections");
+            for _ in 0..8 {
+                machine.reset_connections();
+                sleep(short_or_long(rng) / 4);
+            }
+        }
+        8 => {
+            site.note("# fault: all running nodes lose power");
+            for machine in running.iter().map(|&host| site.machine(host)) {
+                machine.power_off();
+                machine.power_on();
+            }
         }
         _ => {
             note(&format!("has a stalled disk for {span:.1?}"));

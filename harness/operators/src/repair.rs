@@ -19,6 +19,7 @@ const EMPTY_IT: [&str; 3] = ["empty it", "move it away", "as after a lost disk"]
 const REMEDIES: &[&str] = &[
     "at most half the lease",
     "check the addresses to join",
+    "check the disk",
     "check the id and",
     "choose another id",
     "correct the options",

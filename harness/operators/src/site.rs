@@ -89,6 +89,8 @@ pub(crate) struct Site {
     uses_names: bool,
     /// Whether `bully` prefers the lowest id.
     has_priorities: bool,
+    /// Whether each start of a node finds another wall clock. Sites whose keys expire have correct clocks.
+    has_wrong_clocks: bool,
     pub(crate) has_tls: bool,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
     state: Mutex<State>,
@@ -117,6 +119,7 @@ impl Site {
             program,
             options,
             uses_names,
+            has_wrong_clocks: program != Program::Quorum && redis.is_empty() && rng.below(3) == 0,
             has_priorities: program == Program::Bully && rng.below(3) == 0,
             has_tls,
             ledger: Arc::default(),
@@ -333,6 +336,10 @@ impl Site {
         {
             self.typed(0, format_args!("export COORD_NODES={contacts}"));
         }
+        // The manual requires a correct clock for `dlock restore` and `dlock recover`.
+        if self.has_wrong_clocks && self.program == Program::Dlock && host != 0 {
+            self.set_clock_lag(host, Duration::ZERO);
+        }
         self.typed(host, format_args!("{} {command}", self.program));
         self.state().announced.extend(command.split(' ').filter_map(entry));
         self.state()
@@ -359,10 +366,18 @@ impl Site {
         self.finish(&self.begin(host, command))
     }
 
+    fn set_clock_lag(&self, host: HostId, lag: Duration) {
+        self.note(format_args!("# the clock of db-{host} is {lag:?} behind"));
+        self.machine(host).set_clock_lag(lag);
+    }
+
     /// Configures the node's arguments, and starts or restarts it.
     pub(crate) fn start(&self, host: HostId, line: &str) {
         if self.host(host, |it| it.process.is_some()) {
             self.stop(host);
+        }
+        if self.has_wrong_clocks {
+            self.set_clock_lag(host, Duration::from_secs(platform::random() % 1_000_000));
         }
         self.typed(host, format_args!("{} run {line} &", self.program));
         self.state().announced.extend(own_entry(line));

@@ -10,11 +10,15 @@ pub(crate) const REPLACE: &str =
 /// Returns the end of a message about `error`, which is empty if no remedy is known.
 #[cfg(feature = "journal")]
 pub(crate) fn of(error: &io::Error) -> &'static str {
+    const EIO: i32 = 5;
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
             "; enlarge the disk, and delete no data files"
         }
         ErrorKind::InvalidData => REPLACE,
+        _ if cfg!(unix) && error.raw_os_error() == Some(EIO) => {
+            "; check the disk before you start the node again"
+        }
         _ => "",
     }
 }
