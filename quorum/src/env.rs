@@ -161,7 +161,8 @@ impl Common {
             id,
             members: members.clone(),
             quorums: Quorums::new(&config, id),
-            placement: Placement::new(&layouts).map_err(|invalid| invalid.to_string())?,
+            placement: Placement::new(&layouts)
+                .map_err(|invalid| format!("{invalid}; correct the options"))?,
             peers: Peers::new(id, members, &config),
             config,
             topology,

@@ -95,7 +95,10 @@ impl LayoutManager {
             return Err(format!("{stranger} is not in the node list of {}", env.id));
         }
         if let Some(node) = nodes.iter().find(|&it| is_unlocated(env.config.datacentres(), it)) {
-            return Err(format!("{node} has not reported its datacentre to {} yet", env.id));
+            return Err(format!(
+                "{node} has not reported its datacentre to {} yet{TRY_AGAIN}",
+                env.id
+            ));
         }
         let next = current.next(&nodes, weights, &env.config)?;
         next.ring().map_err(|invalid| invalid.to_string())?;
