@@ -178,7 +178,7 @@ impl Site {
     }
 
     /// Returns the arguments of `run` that give the node `id` and `others` their datacentres or priorities, if any.
-    fn placement(&self, id: Id, others: impl Iterator<Item = Id>) -> String {
+    fn per_node_options(&self, id: Id, others: impl Iterator<Item = Id>) -> String {
         let ids = Vec::from_iter(BTreeSet::from_iter(others.chain([id])));
         match self.program {
             Program::Quorum if self.has_datacentres() => {
@@ -248,8 +248,8 @@ impl Site {
 
     /// Returns the arguments of `run` that list `nodes`.
     pub(crate) fn line_with(&self, id: Id, nodes: BTreeMap<Id, String>) -> String {
-        let placement = self.placement(id, nodes.keys().copied());
-        listing(id, nodes) + &placement
+        let per_node_options = self.per_node_options(id, nodes.keys().copied());
+        listing(id, nodes) + &per_node_options
     }
 
     pub(crate) fn wanted_roster(&self) -> BTreeMap<Id, String> {
@@ -259,7 +259,7 @@ impl Site {
     /// Returns the arguments of `run` with which a node joins.
     pub(crate) fn joining_line(&self, id: Id, host: HostId) -> String {
         format!("--id {id} --join {} --advertise {}", self.contacts(host), self.address(host))
-            + &self.placement(id, self.members().into_keys())
+            + &self.per_node_options(id, self.members().into_keys())
     }
 
     /// Adds a line to the transcript.
