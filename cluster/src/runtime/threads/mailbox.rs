@@ -35,6 +35,9 @@ pub(crate) trait Transport<N: Node>: Send {
 
     /// Called with the node's gauges after the node has written the records of its boot.
     fn note_boot(&mut self, _gauges: &[(&'static str, u64)]) {}
+
+    /// Called after a batch if all records of `node` are durable.
+    fn note_durable(&mut self, _node: &N) {}
 }
 
 /// A guard that is dropped after the node has handled the accompanying message.

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use super::boot::BootId;
@@ -42,6 +42,10 @@ pub(crate) struct Disk {
     log_end: OnceLock<LogEnd>,
     /// The last recovery that has run in this directory.
     succession: Option<Succession>,
+    /// The term of a peer's recovery that is later than `succession`.
+    successor: OnceLock<u64>,
+    /// Whether the durable log has reached the term `successor`.
+    is_superseded: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -95,6 +99,8 @@ impl Disk {
             of_boot: OnceLock::new(),
             log_end: OnceLock::new(),
             succession: data_dir::parse(directory, SUCCESSION_FILE, LENGTH_MAX)?,
+            successor: OnceLock::new(),
+            is_superseded: AtomicBool::new(false),
         })
     }
 
@@ -171,7 +177,8 @@ impl Disk {
     /// Returns the recovery to declare to `peer`, if that node was among its survivors.
     pub(crate) fn succession_for(&self, peer: NodeId) -> Option<Succession> {
         let own = self.succession.as_ref().filter(|it| it.survivors.contains(&peer))?;
-        Some(Succession { survivors: Vec::new(), ..*own })
+        let is_current = !self.is_superseded.load(Ordering::Relaxed);
+        is_current.then(|| Succession { survivors: Vec::new(), ..*own })
     }
 
     /// Checks that the recovery on `peer` loses nothing of this node's log. Returns `None` until the node has booted.
@@ -181,6 +188,9 @@ impl Disk {
         theirs: &Succession,
     ) -> Option<Result<(), OpenError>> {
         if !theirs.overrides(*self.log_end.get()?, self.succession.as_ref()) {
+            if self.succession.as_ref().is_some_and(|own| own.term < theirs.term) {
+                self.successor.get_or_init(|| theirs.term);
+            }
             return Some(Ok(()));
         }
         let problem = format!(
@@ -188,6 +198,19 @@ impl Disk {
              `recover --survivors` on this node only"
         );
         Some(Err(OpenError::Corrupt { place: self.directory.display().to_string(), problem }))
+    }
+
+    /// Withdraws this node's recovery once its durable log has followed a later one. Until then, this node could still
+    /// overwrite the log of another survivor.
+    pub(crate) fn note_durable(&self, log_end: impl FnOnce() -> LogEnd) {
+        if let Some(&successor) = self.successor.get()
+            && !self.is_superseded.load(Ordering::Relaxed)
+            && log_end().0 >= successor
+        {
+            self.is_superseded.store(true, Ordering::Relaxed);
+            // If the file remains, the node withdraws the recovery again after its next start.
+            let _ = data_dir::remove(&self.directory, SUCCESSION_FILE);
+        }
     }
 
     /// Notes that the node has booted. A protocol that wrote nothing may still record its start later.
@@ -290,6 +313,25 @@ mod tests {
         disk.note_write();
         assert!(disk.save().is_err());
         assert_eq!(fs::read(&file).expect("an identity"), old);
+    }
+
+    #[test]
+    fn recovery_is_declared_until_the_log_has_followed_a_later_one() {
+        let (directory, peer) = (tempfile::tempdir().unwrap(), NodeId::new(2));
+        let boot = BootId { incarnation: Incarnation::new(1), nonce: 1 };
+        let start = || Disk::boot(directory.path(), boot, false).unwrap();
+        fs::write(directory.path().join(SUCCESSION_FILE), "2 50 1000 1 2 3").unwrap();
+        for (theirs, term, is_declared) in
+            [("2 60 900", 1100, true), ("2 60 1100", 1099, true), ("2 60 1100", 1100, false)]
+        {
+            let disk = start();
+            disk.note_boot((1000, 51));
+            disk.judge_succession(NodeId::new(3), &theirs.parse().unwrap()).unwrap().unwrap();
+            disk.note_durable(|| (term, 61));
+            for disk in [disk, start()] {
+                assert_eq!(disk.succession_for(peer).is_some(), is_declared, "{theirs}, {term}");
+            }
+        }
     }
 
     #[test]
