@@ -26,7 +26,7 @@ use fjall::config::PinningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
 pub use self::error::capture_table_errors;
-use self::error::{cause, damaged};
+use self::error::{advice_on_space, cause, damaged};
 use self::writer::{BATCH_KEY, PIECE, Progress, Work, Writer};
 use crate::storage::long_keys::{self, stored_key};
 use crate::storage::prefetch::Prefetcher;
@@ -137,7 +137,8 @@ impl InDirectories {
     ) -> io::Result<T> {
         let path = self.path.join(node.to_string());
         action(&path).map_err(|error| {
-            let message = format!("cannot {attempt} the table in {}: {error}", path.display());
+            let (path, advice) = (path.display(), advice_on_space(&error));
+            let message = format!("cannot {attempt} the table in {path}: {error}{advice}");
             io::Error::new(error.kind(), message)
         })
     }
@@ -233,6 +234,17 @@ mod tests {
             assert!(Instant::now() < deadline, "timed out waiting for the rows to be written");
             std::thread::yield_now();
         }
+    }
+
+    #[test]
+    fn failure_to_open_a_table_on_a_full_disk_names_the_remedy() {
+        let tables = InDirectories { path: "tables".into(), memory: MIB };
+        let is_advised = |kind: io::ErrorKind| {
+            let result = tables.with_directory::<()>(NodeId::new(1), "open", |_| Err(kind.into()));
+            result.unwrap_err().to_string().contains("free some space")
+        };
+        assert!(is_advised(io::ErrorKind::StorageFull));
+        assert!(!is_advised(io::ErrorKind::PermissionDenied));
     }
 
     #[test]

@@ -44,6 +44,16 @@ pub(super) fn damaged(problem: impl Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, problem.to_string())
 }
 
+/// Returns the suffix for the message of `error`, which is empty unless the disk is full.
+pub(super) fn advice_on_space(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "; free some space and start the node again"
+        }
+        _ => "",
+    }
+}
+
 pub(super) fn cause(error: Error) -> io::Error {
     match error {
         Error::Io(error) | Error::Storage(LsmError::Io(error)) => match error.kind() {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
 use super::directory::{self, Watch};
-use super::error::{cause, damaged};
+use super::error::{advice_on_space, cause, damaged};
 use super::journal;
 use crate::storage::long_keys::{stored_key, stored_row};
 
@@ -60,14 +60,11 @@ impl Progress {
     pub(super) fn fail(&self, error: &io::Error) -> &String {
         self.failure.get_or_init(|| {
             let advice = match error.kind() {
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                    "; free some space and start the node again"
-                }
                 io::ErrorKind::InvalidData => {
                     directory::note_damage(&self.path, error);
                     "; at its next start the node rebuilds the table if other nodes have copies"
                 }
-                _ => "",
+                _ => advice_on_space(error),
             };
             format!("the table in {} failed: {error}{advice}", self.path.display())
         })
