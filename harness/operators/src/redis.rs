@@ -15,7 +15,9 @@ use self::connection::{Connection, Frame};
 pub(crate) use self::counter::count;
 use self::model::{Call, LIFETIME, Model, Support, refusal, status};
 use crate::program::Program;
-use crate::site::{SECOND, Site};
+use crate::site::{SECOND, Site, WITHOUT};
+
+const CELLS: &str = "--redis-keyspace cell";
 
 /// The reason why the application cannot continue.
 enum Stop {
@@ -37,7 +39,7 @@ struct Application<'a> {
 pub(crate) fn use_port(site: &Site) -> ! {
     let support = match site.program {
         Program::Raft => Support::All,
-        _ if site.options.contains("--redis-keyspace cell") => Support::Cells,
+        _ if site.options.contains(CELLS) => Support::Cells,
         _ => Support::Plain,
     };
     let mut rng = Rng::from_seed(platform::random());
@@ -83,6 +85,13 @@ impl Application<'_> {
     /// Sends `commands`, and returns their replies in the model's form.
     fn send(&self, connection: &mut Connection, commands: &[String]) -> Result<Vec<Frame>, Stop> {
         let replies = connection.call(commands).map_err(|_| Stop::Unknown)?;
+        if self.support == Support::Cells
+            && replies.iter().any(|it| matches!(it, Frame::Error(text) if text.ends_with(CELLS)))
+            && !self.site.hosts(|it| it.line.ends_with(&format!("{WITHOUT}{CELLS}"))).is_empty()
+        {
+            // A node that lacks the option names it in its replies, until its peers make it exit.
+            return Err(Stop::Unknown);
+        }
         let replies = Vec::from_iter(replies.into_iter().map(simplified));
         let has = |kind: &str| replies.contains(&Frame::Error(kind.to_owned()));
         match has("CLUSTERDOWN") || has("TRYAGAIN") {

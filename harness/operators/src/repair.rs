@@ -17,6 +17,7 @@ const ROUNDS: usize = 8;
 const EMPTY_IT: [&str; 3] = ["empty it", "move it away", "as after a lost disk"];
 /// The other phrases that name a remedy. The repair corrects all command lines and directories anyway.
 const REMEDIES: &[&str] = &[
+    "add it to one",
     "at most half the lease",
     "check the addresses to join",
     "check the disk",
@@ -34,6 +35,7 @@ const REMEDIES: &[&str] = &[
     "its number of nodes",
     "on this node only",
     "run the restore again",
+    "start with the previous replication",
     "stop the process that uses it",
 ];
 
