@@ -3,6 +3,7 @@
 use cluster::sim::{Options, Sim};
 use cluster::testing::Machine;
 use cluster::{Cluster, Effects, Extended, Members, Node, NodeId};
+use dlock::invariants::Monitor;
 use dlock::protocol::{RecordReply, RecordRequest, RecordWrite, Update};
 use dlock::{Config, Error, Event, LockNode, Request, ServiceNode};
 
@@ -121,4 +122,14 @@ fn gauges_account_for_sessions_and_for_every_byte_of_the_records() {
         sim.node(NODE).unwrap().raft().last_index()
     };
     assert_eq!(outdated(1), outdated(2), "an outdated write needs no log entry");
+}
+
+#[test]
+fn monitor_reports_nodes_that_lead_in_the_same_term() {
+    let sim = start::<LockNode>(Config::default(), 1);
+    let observe = |count| {
+        Monitor::new().observe((1..=count).map(|id| (NodeId::new(id), sim.node(NODE).unwrap())))
+    };
+    assert!(observe(1).is_ok());
+    assert_eq!(observe(2).unwrap_err().guarantee, "election safety");
 }

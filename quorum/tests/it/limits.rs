@@ -37,6 +37,19 @@ fn operation_limit_covers_started_batched_and_queued_requests() {
 }
 
 #[test]
+fn starting_node_defers_writes_of_peers_up_to_the_operation_limit() {
+    let mut rig = Rig::unmet(Config::default().with_operations_max(2), 3);
+    let keys = ["a", "b", "c"];
+    for key in keys {
+        rig.store(key, entry(1, 1));
+    }
+    let stored = |rig: &Rig| keys.map(|key| rig.entry(n(1), key).value.is_some());
+    assert_eq!(stored(&rig), [false; 3]);
+    rig.run(SETTLED, all);
+    assert_eq!(stored(&rig), [true, true, false]);
+}
+
+#[test]
 fn replica_is_skipped_once_it_owes_more_than_half_the_operation_limit() {
     for (owed, is_skipped) in [(5, false), (6, true)] {
         let mut rig = Rig::new(Config::default().with_operations_max(10), 3);

@@ -195,6 +195,22 @@ fn appends_succeed_on_a_full_disk_while_a_preallocated_segment_is_ready() {
     }
 }
 
+#[test]
+fn close_reports_an_io_error_in_any_operation() {
+    for len in (100..2000).step_by(100) {
+        for nth in 1.. {
+            let mut world = World::after(0, small(), &[Append(len), Sync]).expect("a log");
+            let number = world.directory.operations() + nth;
+            world.directory.trouble_at(number, Trouble::Error);
+            let has_failed = world.step(Close).is_err();
+            assert_eq!(has_failed, world.directory.operations() >= number, "{len} bytes, {nth}");
+            if !has_failed {
+                break;
+            }
+        }
+    }
+}
+
 /// The free space is too small for a preallocation step, but large enough for more batches.
 #[test]
 fn batches_use_all_remaining_disk_space() {

@@ -107,3 +107,20 @@ impl Network {
 fn in_nanos(latency: RangeInclusive<Duration>) -> RangeInclusive<u64> {
     nanos(*latency.start())..=nanos(*latency.end())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_directed_link_has_its_own_latency() {
+        let mut network = Network::new(3, Rng::from_seed(0), Duration::ZERO..=Duration::ZERO);
+        let links = (0..9).map(|it| (it / 3, it % 3, Duration::from_millis(it as u64 + 1)));
+        for (from, to, latency) in links.clone() {
+            network.set_latency(from, to, latency..=latency);
+        }
+        for (from, to, latency) in links {
+            assert_eq!(network.arrival(Timestamp::ZERO, from, to), Timestamp::ZERO + latency);
+        }
+    }
+}
