@@ -7,7 +7,7 @@ use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
 use quorum::admin::LayoutStatus;
-use quorum::{Answer, Replica, Request, Store, StoreError};
+use quorum::{Answer, Replica, Request, Response, Store, StoreError};
 
 use crate::layout::{NEEDS_ALL, TRY_AGAIN};
 use crate::program::client_commands::{self, Undecided};
@@ -61,16 +61,23 @@ impl Layout {
         }
         match self.holders[..] {
             [] => show(&store.layout().wait()?),
-            _ if self.preview => show(&accepted(request(&store, &self.holders, true)?)?),
+            _ if self.preview => {
+                check_agreement(&self.cluster, &self.holders)?;
+                show(&accepted(request(&store, &self.holders, true)?)?)
+            }
             _ => self.cluster.retry(|| change(&self.cluster, &store, &self.holders), is_transient),
         }
     }
 }
 
-fn request(store: &Store, holders: &Holders, is_preview: bool) -> Result<LayoutStatus, StoreError> {
+fn proposal(holders: &Holders, is_preview: bool) -> Request {
     let change = Some(holders.iter().map(|&(node, _)| node).collect());
     let weights = holders.iter().filter_map(|&(node, it)| Some((node, it?))).collect();
-    match store.call(Request::Layout { change, weights, is_preview }).wait()? {
+    Request::Layout { change, weights, is_preview }
+}
+
+fn request(store: &Store, holders: &Holders, is_preview: bool) -> Result<LayoutStatus, StoreError> {
+    match store.call(proposal(holders, is_preview)).wait()? {
         Answer::Layout(status) | Answer::LayoutRefused(status) => Ok(status),
         _ => Err(StoreError::Mismatch),
     }
@@ -103,6 +110,7 @@ fn abort(cluster: &ClusterArgs, store: &Store) -> anyhow::Result<()> {
 
 /// Moves the data to `holders`, and waits until the change is complete.
 fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Result<()> {
+    check_agreement(cluster, holders)?;
     let (mut status, unknown) = match request(store, holders, false) {
         // An earlier command has already started the same change.
         Ok(status) if status.is_changing && leads_to(&status, holders) => (status, None),
@@ -130,6 +138,22 @@ fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Re
     }
 }
 
+/// Checks that all nodes would propose the same layout for `holders`. Each node takes the zones from its own options.
+fn check_agreement(cluster: &ClusterArgs, holders: &Holders) -> anyhow::Result<()> {
+    let previews = ask_each(cluster, None, &proposal(holders, true), CONFIRM_TIMEOUT)?;
+    let previews = previews.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?)));
+    let previews = Vec::from_iter(previews.filter(|it| it.1.refused.is_none()));
+    let shares = |it: &LayoutStatus| Vec::from_iter(it.nodes.iter().map(|it| it.will_hold));
+    for ((one, first), (other, second)) in previews.iter().zip(previews.iter().skip(1)) {
+        anyhow::ensure!(
+            first.number != second.number || shares(first) == shares(second),
+            "nothing was changed: {one} and {other} place the nodes in different datacentres or zones: restart the \
+             nodes with the same `--datacentre` options"
+        );
+    }
+    Ok(())
+}
+
 /// Checks that the node that has reported no change in `status` has not missed one.
 fn confirm(cluster: &ClusterArgs, status: &LayoutStatus) -> anyhow::Result<()> {
     let is_later = |it: &LayoutStatus| (it.number, it.is_changing) > (status.number, false);
@@ -147,23 +171,38 @@ pub(crate) fn survey(
     except: Option<NodeId>,
     timeout: Duration,
 ) -> anyhow::Result<(Vec<LayoutStatus>, Vec<StoreError>)> {
-    let remote = cluster.connect::<Replica>()?;
-    let others = remote.nodes(timeout).into_iter().filter(|(id, _)| Some(*id) != except);
-    let (caller, request) = (Caller::over(remote), Request::layout(None));
-    let calls = Vec::from_iter(others.map(|(id, _)| caller.call(id, request.clone(), timeout)));
     let (mut layouts, mut errors) = (Vec::new(), Vec::new());
-    for call in calls {
-        let reply = call
-            .wait()
-            .map_err(StoreError::NoAnswer)
-            .and_then(|it| it.map_err(StoreError::Refused));
-        match reply.map(|reply| Answer::decode(&request, reply)) {
-            Ok(Some(Answer::Layout(layout))) => layouts.push(layout),
-            Ok(_) => errors.push(StoreError::Mismatch),
+    for (_, reply) in ask_each(cluster, except, &Request::layout(None), timeout)? {
+        match reply {
+            Ok(layout) => layouts.push(layout),
             Err(error) => errors.push(error),
         }
     }
     Ok((layouts, errors))
+}
+
+/// Sends the layout request `request` to each node other than `except`.
+fn ask_each(
+    cluster: &ClusterArgs,
+    except: Option<NodeId>,
+    request: &Request,
+    timeout: Duration,
+) -> anyhow::Result<Vec<(NodeId, Result<LayoutStatus, StoreError>)>> {
+    let remote = cluster.connect::<Replica>()?;
+    let others = remote.nodes(timeout).into_iter().filter(|(id, _)| Some(*id) != except);
+    let caller = Caller::over(remote);
+    let calls =
+        Vec::from_iter(others.map(|(id, _)| (id, caller.call(id, request.clone(), timeout))));
+    let decode = |response: Response| match Answer::decode(
+        request,
+        response.map_err(StoreError::Refused)?,
+    ) {
+        Some(Answer::Layout(layout)) => Ok(layout),
+        _ => Err(StoreError::Mismatch),
+    };
+    let replies =
+        calls.into_iter().map(|(id, call)| (id, call.wait().map_err(StoreError::NoAnswer)));
+    Ok(replies.map(|(id, reply)| (id, reply.and_then(decode))).collect())
 }
 
 fn accepted(status: LayoutStatus) -> anyhow::Result<LayoutStatus> {

@@ -4,13 +4,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster::Settings;
 use cluster::call::Caller;
-use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
+use cluster::cli::{Failure, Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
+use cluster::net::owner_of;
+use cluster::{InvalidConfig, Settings};
 use quorum::admin::Datacentre;
 use quorum::{Config, Keyspace, Level, Replica, Store};
 use resp::Security;
 
+use crate::layout::topology::is_unlocated;
 use crate::program::frontend::Frontend;
 use crate::program::keyspace;
 
@@ -87,6 +89,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn run(&self, engine: Engine) -> anyhow::Result<()> {
+        self.check_location()?;
         let listener = self.redis.listen(&self.serving, &self.redis_security)?;
         let config = self.config(engine);
         let timeout = config.timeout();
@@ -116,6 +119,16 @@ impl Run {
         let parting = PARTING + timeout.min(Duration::from_secs(60));
         Ok(running
             .until_told(|_| frontend.into_iter().for_each(|frontend| frontend.retire(parting)))?)
+    }
+
+    /// Refuses a new node without a datacentre, before it would add itself to the roster.
+    fn check_location(&self) -> Result<(), Failure> {
+        let id = self.serving.id();
+        if is_unlocated(&self.datacentres, id) && owner_of(self.serving.data())?.is_none() {
+            let expected = "this node in a `--datacentre`: check the id, or add it to one";
+            return Err(InvalidConfig::new("datacentres", format!("without {id}"), expected).into());
+        }
+        Ok(())
     }
 
     fn config(&self, engine: Engine) -> Config {

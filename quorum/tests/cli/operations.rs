@@ -66,6 +66,24 @@ fn readiness_and_status_depend_on_whether_the_configured_quorum_is_reachable() {
 }
 
 #[test]
+fn mistyped_datacentres_of_one_node_change_nothing() {
+    let right = "--datacentre a=1 --datacentre b=2,3";
+    let mut nodes = Nodes::new(3, "--replication 1");
+    nodes.start_with(3, "--datacentre a=1 --datacentre b=2");
+    let (status, log) = nodes.exit(3);
+    assert!(status.code() == Some(2) && log.contains("without n3"), "{status}: {log}");
+    (1..=3).for_each(|node| nodes.start_with(node, right));
+    (1..=3).for_each(|node| nodes.expect_ready(node, "200"));
+
+    nodes.start_with(3, "--datacentre a=1,3 --datacentre b=2");
+    for command in ["layout --preview 1,2,3", "layout 1,2,3"] {
+        nodes.expect(command, 1, "the same `--datacentre` options");
+    }
+    nodes.start_with(3, right);
+    nodes.expect("layout 1,2,3", 0, "100 %");
+}
+
+#[test]
 fn layout_change_can_be_aborted_after_one_of_its_target_nodes_dies() {
     // With this timeout a dead node is considered live for a minute, so the change starts although the node is down.
     let mut nodes = Nodes::serving("--timeout 2m");
