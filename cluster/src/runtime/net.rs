@@ -187,7 +187,8 @@ pub use transport::frame::PROTOCOL;
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    identity::disk::store_succession, identity::succession::Succession, server::startup::advise,
+    identity::succession::Succession, server::recovery::read_succession,
+    server::recovery::store_succession, server::startup::advise,
 };
 
 #[doc(hidden)]

@@ -11,17 +11,15 @@ pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
     };
     let survivor = open()?;
     let survey = survivor.survey();
+    let (term, index) = left.log_end((survey.last.term.get(), survey.last.index.get()))?;
     // Reconfigure before printing, so that a closed standard output cannot abort the recovery.
     let gone_on = left.recover(survey.configuration.nodes(), |keep| {
         anyhow::Ok(ServiceNode::recover(survivor, keep)?)
     })?;
     if gone_on.is_some() {
-        left.record(
-            (survey.last.term.get(), survey.last.index.get()),
-            open()?.survey().term.get(),
-        )?;
+        left.record((term, index), open()?.survey().term.get())?;
     }
-    say!("the log of {id} ends at {:?}", survey.last)?;
+    say!("the log of {id} ends at i{index}@t{term}")?;
     say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {
         say!("from now on with {configuration}")?;

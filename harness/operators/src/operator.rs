@@ -43,6 +43,11 @@ impl Operator {
         self.rng.below(2) == 0
     }
 
+    /// Returns `true` if `mistake` is still to be made.
+    pub(crate) fn is_prone_to(&self, mistake: Mistake) -> bool {
+        self.mistake == Some(mistake)
+    }
+
     /// Decides whether the current step suffers `mistake`.
     pub(crate) fn slips(&mut self, mistake: Mistake, what: &str) -> bool {
         let slips = self.mistake == Some(mistake)

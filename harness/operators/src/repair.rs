@@ -33,7 +33,7 @@ const REMEDIES: &[&str] = &[
     "expected nodes of the cluster",
     "expected only the members",
     "its number of nodes",
-    "on this node only",
+    "repeat `recover --survivors` on",
     "run the restore again",
     "start with the previous replication",
     "stop the process that uses it",

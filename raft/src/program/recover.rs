@@ -47,22 +47,20 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     }
     let survivor = open()?;
     let survey = survivor.survey();
+    let (term, index) = left.log_end((survey.last.term.get(), survey.last.index.get()))?;
     // Recover before printing anything, so that a failure to print cannot keep the cluster down.
     let gone_on =
         left.recover(survey.configuration.nodes(), |keep| anyhow::Ok(survivor.go_on_with(keep)?));
     if let Ok(Some(_)) = gone_on {
-        left.record(
-            (survey.last.term.get(), survey.last.index.get()),
-            open()?.survey().term.get(),
-        )?;
+        left.record((term, index), open()?.survey().term.get())?;
     }
     say!("{} knows term {}", survey.node, survey.term)?;
-    say!("its log ends at {:?}", survey.last)?;
+    say!("its log ends at i{index}@t{term}")?;
     say!("known to be committed: {}", survey.committed)?;
     say!("its configuration is {} ({})", survey.configuration, survey.configured_at)?;
     if let Some(configuration) = gone_on? {
         say!("from now on with {configuration}")?;
-        say!("start the survivors, and then add machines with empty directories and `--join`")?;
+        say!("start all survivors, and then add machines with empty directories and `--join`")?;
     } else if !survey.votes_here() {
         say!(
             "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"

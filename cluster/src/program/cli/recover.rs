@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::{Failure, node};
 use crate::runtime::net::{
-    DataDirError, Succession, accept_old_copy, forget_lost, owner_of, store_succession,
+    DataDirError, Succession, accept_old_copy, forget_lost, owner_of, read_succession,
+    store_succession,
 };
 use crate::{InvalidConfig, Members, NodeId};
 
@@ -64,13 +65,22 @@ impl RecoverArgs {
             .transpose()
     }
 
-    /// Records that [`recover`](Self::recover) has continued, in the term `term`, a log that ended at the term and the
-    /// index `base`. A survivor with a later log then refuses this node.
+    /// Returns the term and the index by which the log ranks among the survivors, given those of its `last` entry. A
+    /// recovery that the other survivors have not confirmed does not count.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read.
+    pub fn log_end(&self, last: (u64, u64)) -> Result<(u64, u64), DataDirError> {
+        Ok(read_succession(&self.data)?.filter(|it| it.term == last.0).map_or(last, |it| it.base))
+    }
+
+    /// Records that [`recover`](Self::recover) has continued, in the term `term`, a log with the
+    /// [end](Self::log_end) `base`. The node then waits for all survivors, and goes down if one has a later log.
     ///
     /// # Errors
     /// Fails if the directory cannot be written.
     pub fn record(&self, base: (u64, u64), term: u64) -> Result<(), DataDirError> {
-        store_succession(&self.data, Succession { base, term, survivors: self.survivors.clone() })
+        store_succession(&self.data, &Succession { base, term, survivors: self.survivors.clone() })
     }
 
     /// Returns the nodes that will continue. Empty if the command only shows the current state.

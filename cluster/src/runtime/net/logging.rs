@@ -72,6 +72,10 @@ pub(super) fn forgot(node: NodeId, directory: &Path) {
     warn!(target: "cluster::net", %node, %directory, "was started here before, but there is no journal: starting empty");
 }
 
+pub(super) fn recovery_waits(node: NodeId, survivor: NodeId) {
+    warn!(target: "cluster::net", %node, %survivor, "the recovery waits for a survivor: start it, or repeat `recover` without it");
+}
+
 /// Logs that the identity file cannot be written. The node retries every second.
 pub(super) fn identity_unsaved(node: NodeId, error: &dyn Display) {
     warn!(target: "cluster::net", %node, %error, "cannot save the identity file: an old copy of a directory may go unnoticed");

@@ -17,6 +17,7 @@ pub(crate) mod peer_table;
 pub(crate) mod peer_transport;
 pub(crate) mod promotion;
 pub(crate) mod reception;
+pub(crate) mod recovery;
 #[cfg(feature = "process")]
 pub(crate) mod request_metrics;
 pub(crate) mod rivals;

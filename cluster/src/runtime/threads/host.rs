@@ -346,12 +346,6 @@ impl<N: Node> Host<N> {
             }
             self.tell_durable(now);
         }
-        if let Some(node) = &self.node
-            && self.effects.as_slice().is_empty()
-            && self.setup.storage.durable() == self.setup.storage.written()
-        {
-            self.setup.transport.note_durable(node);
-        }
         self.start_sync();
     }
 

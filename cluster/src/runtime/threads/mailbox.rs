@@ -33,11 +33,8 @@ pub(crate) trait Transport<N: Node>: Send {
     /// Notes that the node has written a record.
     fn note_write(&mut self) {}
 
-    /// Called with the node's gauges after the node has written the records of its boot.
-    fn note_boot(&mut self, _gauges: &[(&'static str, u64)]) {}
-
-    /// Called after a batch if all records of `node` are durable.
-    fn note_durable(&mut self, _node: &N) {}
+    /// Called after the node has written the records of its boot.
+    fn note_boot(&mut self) {}
 }
 
 /// A guard that is dropped after the node has handled the accompanying message.

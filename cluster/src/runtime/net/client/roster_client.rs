@@ -21,6 +21,7 @@ use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{self, Frame, Kind};
 use crate::net::transport::handshake::{Extension, Welcome};
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
+use crate::net::transport::tagged::GaugesFrame;
 use crate::{Access, NodeId};
 
 /// The delay before a change is repeated.
@@ -41,6 +42,7 @@ enum Event {
     Welcomed(Origin),
     Opened(Arc<Connection>),
     Roster(Roster),
+    Gauges(Vec<(String, u64)>),
     Reply(ChangeReply),
     Closed(RosterError),
 }
@@ -81,17 +83,33 @@ impl RosterClient {
     }
 
     /// Returns the roster of each node that replies in time, with the index of its address.
-    pub(crate) fn fetch_all(mut self) -> BTreeMap<usize, Roster> {
+    pub(crate) fn fetch_all(self) -> BTreeMap<usize, Roster> {
+        self.collect(|event| if let Event::Roster(roster) = event { Some(roster) } else { None })
+    }
+
+    /// Returns the gauges of each node that replies in time, with the index of its address.
+    pub(crate) fn fetch_gauges(self) -> BTreeMap<usize, Vec<(String, u64)>> {
+        self.collect(|event| match event {
+            Event::Opened(connection) => {
+                connection.send_or_fail(Kind::GaugesRequest, &0_u64);
+                None
+            }
+            Event::Gauges(gauges) => Some(gauges),
+            _ => None,
+        })
+    }
+
+    /// Passes events to `reply` until each connection has produced a reply or has failed.
+    fn collect<T>(mut self, reply: fn(Event) -> Option<T>) -> BTreeMap<usize, T> {
         let mut outcomes = BTreeMap::new();
         while outcomes.len() < self.connections.len() {
             match self.next_event(self.deadline) {
-                Some((index, Event::Roster(roster))) => drop(outcomes.insert(index, Some(roster))),
                 Some((index, Event::Closed(_))) => _ = outcomes.entry(index).or_default(),
-                Some(_) => {}
+                Some((index, event)) => outcomes.extend(reply(event).map(|it| (index, Some(it)))),
                 None => break,
             }
         }
-        outcomes.into_iter().filter_map(|(index, roster)| Some((index, roster?))).collect()
+        outcomes.into_iter().filter_map(|(index, reply)| Some((index, reply?))).collect()
     }
 
     /// Returns the origin of the node that replies first, or `None` after a failed connection attempt or the timeout.
@@ -186,7 +204,7 @@ impl RosterClient {
         match &event {
             Event::Opened(connection) => self.connections[index] = Ok(Arc::clone(connection)),
             Event::Closed(error) => self.connections[index] = Err(error.clone()),
-            Event::Welcomed(_) | Event::Roster(_) | Event::Reply(_) => {}
+            Event::Welcomed(_) | Event::Roster(_) | Event::Gauges(_) | Event::Reply(_) => {}
         }
         Some((index, event))
     }
@@ -257,6 +275,9 @@ impl ConnectorEvents for Line {
         match frame.kind {
             Kind::Roster => self.send(Event::Roster(frame::read(frame.body)?)),
             Kind::RosterReply => self.send(Event::Reply(frame::read(frame.body)?)),
+            Kind::Gauges => {
+                self.send(Event::Gauges(frame::read::<GaugesFrame<_>>(frame.body)?.gauges));
+            }
             Kind::Farewell => {}
             _ => return Err(Refused::new(Reason::Garbled, "expected a roster frame")),
         }

@@ -32,8 +32,6 @@ const SETTINGS_MAX: usize = 560;
 /// The name under which a declaration has the lineage of a founded cluster. Earlier releases ignore a setting that they
 /// do not know, but would refuse a further field.
 const LINEAGE: &str = "@lineage";
-/// The name under which a declaration has a [recovery](super::succession).
-const SUCCESSION: &str = "@recovery";
 /// The advice for a node whose lineage differs from that of the majority.
 const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the same name, so put the right one back, \
     or move it away and start the node with `--join`. If the other nodes have started empty instead, keep this \
@@ -94,7 +92,7 @@ impl Declaration {
 pub(crate) enum Finding {
     /// The disk replaces a lost disk.
     Replaced,
-    /// The disk is an old copy or would lose data, and the node must stop.
+    /// The disk is an old copy, and the node must stop.
     Stale(OpenError),
 }
 
@@ -184,15 +182,10 @@ impl Admission {
         let origin = self.disk.as_ref().map(|disk| disk.origin());
         let lineage = origin
             .map(|it| (LINEAGE, it.founded().as_ref().map(Lineage::to_string).unwrap_or_default()));
-        let succession = self
-            .disk
-            .as_ref()
-            .and_then(|it| Some((SUCCESSION, it.succession_for(peer)?.to_string())));
         (self.disk.is_some() || !settings.is_empty()).then(|| Declaration {
             settings: settings
                 .iter()
                 .chain(&lineage)
-                .chain(&succession)
                 .map(|(name, it)| ((*name).to_owned(), it.clone()))
                 .collect(),
             own: self.disk.as_ref().map(|disk| disk.mark()),
@@ -214,7 +207,6 @@ impl Admission {
         }
         // The marks of another lineage would make this node consider its own disk an old copy.
         self.compare_origins(peer, theirs, members)?;
-        self.compare_logs(peer, theirs)?;
         match (&self.disk, theirs) {
             (Some(disk), Some(Declaration { own: Some(_), yours, .. }))
                 if !self.planted.is(Bug::ForgetsDisks) =>
@@ -244,25 +236,6 @@ impl Admission {
             }
         }
         Ok(())
-    }
-
-    /// Checks the recovery that `peer` declares, if any.
-    fn compare_logs(
-        &self,
-        peer: NodeId,
-        theirs: Option<&Declaration>,
-    ) -> Result<(), ConnectionError> {
-        let declared = theirs.and_then(|it| it.setting(SUCCESSION)?.parse().ok());
-        let Some((disk, declared)) = self.disk.as_ref().zip(declared) else { return Ok(()) };
-        match disk.judge_succession(peer, &declared) {
-            None => Err(std::io::Error::other("the node has not read its log yet").into()),
-            Some(Err(error)) if !self.planted.is(Bug::FollowsAnySurvivor) => {
-                (self.report)(Finding::Stale(error));
-                let detail = format!("the recovery must run on {}, and not on {peer}", self.here);
-                Err(Refused::new(Reason::Cluster, detail).into())
-            }
-            Some(_) => Ok(()),
-        }
     }
 
     /// Returns `true` if `peer` declares another disk than the process that sent `current`, and if no mark would stop it.

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use super::boot::BootId;
@@ -10,7 +10,6 @@ use super::data_dir::{self, DataDirError, JOINING_FILE};
 use super::lineage::Lineage;
 use super::marks::{Identity, Mark, Verdict};
 use super::origin::{Origin, OriginFile};
-use super::succession::{LogEnd, Succession};
 use crate::NodeId;
 use crate::runtime::jitter;
 use crate::runtime::lock;
@@ -18,7 +17,6 @@ use crate::runtime::store::{OpenError, restrict_to_owner};
 
 const FILE: &str = "identity";
 const ORIGIN_FILE: &str = "origin";
-const SUCCESSION_FILE: &str = "recovered";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
@@ -38,14 +36,6 @@ pub(crate) struct Disk {
     written: AtomicU64,
     /// The number of those records that only record the start, once the node has booted.
     of_boot: OnceLock<u64>,
-    /// The end of the node's log when the node booted.
-    log_end: OnceLock<LogEnd>,
-    /// The last recovery that has run in this directory.
-    succession: Option<Succession>,
-    /// The term of a peer's recovery that is later than `succession`.
-    successor: OnceLock<u64>,
-    /// Whether the durable log has reached the term `successor`.
-    is_superseded: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -97,10 +87,6 @@ impl Disk {
             deciding: Mutex::default(),
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
-            log_end: OnceLock::new(),
-            succession: data_dir::parse(directory, SUCCESSION_FILE, LENGTH_MAX)?,
-            successor: OnceLock::new(),
-            is_superseded: AtomicBool::new(false),
         })
     }
 
@@ -174,48 +160,8 @@ impl Disk {
         }
     }
 
-    /// Returns the recovery to declare to `peer`, if that node was among its survivors.
-    pub(crate) fn succession_for(&self, peer: NodeId) -> Option<Succession> {
-        let own = self.succession.as_ref().filter(|it| it.survivors.contains(&peer))?;
-        let is_current = !self.is_superseded.load(Ordering::Relaxed);
-        is_current.then(|| Succession { survivors: Vec::new(), ..*own })
-    }
-
-    /// Checks that the recovery on `peer` loses nothing of this node's log. Returns `None` until the node has booted.
-    pub(crate) fn judge_succession(
-        &self,
-        peer: NodeId,
-        theirs: &Succession,
-    ) -> Option<Result<(), OpenError>> {
-        if !theirs.overrides(*self.log_end.get()?, self.succession.as_ref()) {
-            if self.succession.as_ref().is_some_and(|own| own.term < theirs.term) {
-                self.successor.get_or_init(|| theirs.term);
-            }
-            return Some(Ok(()));
-        }
-        let problem = format!(
-            "the recovery on {peer} would discard entries of this log: stop the survivors, and run \
-             `recover --survivors` on this node only"
-        );
-        Some(Err(OpenError::Corrupt { place: self.directory.display().to_string(), problem }))
-    }
-
-    /// Withdraws this node's recovery once its durable log has followed a later one. Until then, this node could still
-    /// overwrite the log of another survivor.
-    pub(crate) fn note_durable(&self, log_end: impl FnOnce() -> LogEnd) {
-        if let Some(&successor) = self.successor.get()
-            && !self.is_superseded.load(Ordering::Relaxed)
-            && log_end().0 >= successor
-        {
-            self.is_superseded.store(true, Ordering::Relaxed);
-            // If the file remains, the node withdraws the recovery again after its next start.
-            let _ = data_dir::remove(&self.directory, SUCCESSION_FILE);
-        }
-    }
-
     /// Notes that the node has booted. A protocol that wrote nothing may still record its start later.
-    pub(crate) fn note_boot(&self, log_end: LogEnd) {
-        self.log_end.get_or_init(|| log_end);
+    pub(crate) fn note_boot(&self) {
         self.of_boot.get_or_init(|| self.written.load(Ordering::Relaxed).max(1));
     }
 
@@ -279,15 +225,6 @@ pub fn accept_old_copy(directory: impl AsRef<Path>) -> Result<(), DataDirError> 
     }
 }
 
-/// Stores the recovery that has just run in `directory`. A repeated recovery keeps the base of the first one.
-#[cfg(feature = "cli")]
-pub(crate) fn store_succession(directory: &Path, mut new: Succession) -> Result<(), DataDirError> {
-    let earlier =
-        data_dir::parse::<Succession>(directory, SUCCESSION_FILE, LENGTH_MAX).ok().flatten();
-    new.base = earlier.filter(|it| it.term == new.base.0).map_or(new.base, |it| it.base);
-    data_dir::replace(directory, SUCCESSION_FILE, &format!("{new}\n"))
-}
-
 fn read(directory: &Path) -> Result<Option<Identity>, DataDirError> {
     data_dir::parse(directory, FILE, LENGTH_MAX)
 }
@@ -313,25 +250,6 @@ mod tests {
         disk.note_write();
         assert!(disk.save().is_err());
         assert_eq!(fs::read(&file).expect("an identity"), old);
-    }
-
-    #[test]
-    fn recovery_is_declared_until_the_log_has_followed_a_later_one() {
-        let (directory, peer) = (tempfile::tempdir().unwrap(), NodeId::new(2));
-        let boot = BootId { incarnation: Incarnation::new(1), nonce: 1 };
-        let start = || Disk::boot(directory.path(), boot, false).unwrap();
-        fs::write(directory.path().join(SUCCESSION_FILE), "2 50 1000 1 2 3").unwrap();
-        for (theirs, term, is_declared) in
-            [("2 60 900", 1100, true), ("2 60 1100", 1099, true), ("2 60 1100", 1100, false)]
-        {
-            let disk = start();
-            disk.note_boot((1000, 51));
-            disk.judge_succession(NodeId::new(3), &theirs.parse().unwrap()).unwrap().unwrap();
-            disk.note_durable(|| (term, 61));
-            for disk in [disk, start()] {
-                assert_eq!(disk.succession_for(peer).is_some(), is_declared, "{theirs}, {term}");
-            }
-        }
     }
 
     #[test]

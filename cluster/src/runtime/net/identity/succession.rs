@@ -1,17 +1,21 @@
 //! Decides whether a recovery has run on the right survivor. This module performs no I/O.
 //!
-//! The recovered node stores a [`Succession`], and declares it to the other survivors. A survivor that would lose
-//! entries to that node refuses it.
+//! A recovery is pending until its node has compared logs with all other survivors. A majority would not suffice,
+//! because a single survivor may hold an acknowledged write.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::NodeId;
+use crate::{LAST_INDEX, LAST_TERM, NodeId};
+
+/// The name of the gauge with the term of a pending recovery.
+const RECOVERY_TERM: &str = "recovery term";
 
 /// The term and the index of the last entry of a log.
 pub(crate) type LogEnd = (u64, u64);
 
-/// A recovery. Its text consists of these numbers in order, separated by spaces.
+/// A pending recovery. Its text consists of these numbers in order, separated by spaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Succession {
     /// The end of the log that the recovery has continued.
@@ -21,15 +25,76 @@ pub(crate) struct Succession {
     pub(crate) survivors: Vec<NodeId>,
 }
 
+/// The log of another survivor.
+#[derive(Clone, Copy)]
+pub(crate) struct Log {
+    /// The end of the log, without a pending recovery.
+    end: LogEnd,
+    /// The term of the pending recovery.
+    recovery: Option<u64>,
+}
+
+/// The next step of a node with a pending recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// The node may take part in the protocol.
+    Proceed,
+    /// The node must wait for this survivor.
+    Await(NodeId),
+    /// The recovery must be repeated on this survivor.
+    RepeatOn(NodeId),
+}
+
+impl Log {
+    /// Returns `None` for the gauges of a node that is down or paused.
+    pub(crate) fn from_gauges(gauges: &[(String, u64)]) -> Option<Self> {
+        let gauge = |name| gauges.iter().find(|it| it.0 == name).map(|it| it.1);
+        // Earlier releases report no term.
+        let end = (gauge(LAST_TERM).unwrap_or(0), gauge(LAST_INDEX)?);
+        Some(Self { end, recovery: gauge(RECOVERY_TERM) })
+    }
+
+    fn last_term(self) -> u64 {
+        self.recovery.unwrap_or(self.end.0)
+    }
+}
+
 impl Succession {
-    /// Returns `true` if following this recovery would damage a log that ends at `end`. `own` is the last recovery of
-    /// that log.
-    pub(crate) fn overrides(&self, end: LogEnd, own: Option<&Self>) -> bool {
-        match own.filter(|own| own.term == end.0) {
-            // Two recoveries within one second have written different entries with the same term.
-            Some(own) if own.term == self.term => own.base >= self.base,
-            own => end.0 < self.term && own.map_or(end, |it| it.base) > self.base,
+    /// Returns the gauges from which the other survivors read this node's [`Log`].
+    pub(crate) fn gauges(&self) -> Vec<(&'static str, u64)> {
+        vec![(LAST_TERM, self.base.0), (LAST_INDEX, self.base.1), (RECOVERY_TERM, self.term)]
+    }
+
+    /// Compares the recovery on `here` with the logs of all `others`.
+    pub(crate) fn decide(&self, here: NodeId, others: &BTreeMap<NodeId, Log>) -> Decision {
+        let Some((&id, latest)) = others.iter().max_by_key(|it| (it.1.last_term(), it.1.recovery))
+        else {
+            return Decision::Proceed;
+        };
+        match latest.recovery {
+            Some(term) if term > self.term => Decision::Await(id),
+            None if latest.end.0 >= self.term => follow(here, others, latest.end.0),
+            recovery => {
+                let ends = others.iter().map(|(&id, log)| (log.end, id));
+                let (end, best) = ends.fold((self.base, here), Ord::max);
+                // Two recoveries within one second have written different entries with the same term.
+                match end > self.base || recovery == Some(self.term) {
+                    true => Decision::RepeatOn(best),
+                    false => Decision::Proceed,
+                }
+            }
         }
+    }
+}
+
+/// Lets `here` follow a later recovery, unless it would complete a majority of nodes whose logs have not reached `term`.
+/// Such a majority could elect the superseded log. Superseded nodes proceed in the order of their ids.
+fn follow(here: NodeId, others: &BTreeMap<NodeId, Log>, term: u64) -> Decision {
+    let active = others.iter().filter(|&(&id, log)| log.recovery.is_none() || id < here);
+    let behind = Vec::from_iter(active.filter(|it| it.1.last_term() < term).map(|it| *it.0));
+    match behind.first() {
+        Some(&id) if 2 * (behind.len() + 1) > others.len() + 1 => Decision::Await(id),
+        _ => Decision::Proceed,
     }
 }
 
@@ -54,27 +119,38 @@ impl FromStr for Succession {
 
 #[cfg(test)]
 mod tests {
+    use super::Decision::{Await, Proceed, RepeatOn};
     use super::*;
 
+    /// Returns the decision of n2. `others` has the term, the index and the pending recovery of n1, n3, and so on.
+    fn decide(others: &[(u64, u64, Option<u64>)]) -> Decision {
+        let logs =
+            others.iter().map(|&(term, index, recovery)| Log { end: (term, index), recovery });
+        let others = [1, 3, 4, 5].map(NodeId::new).into_iter().zip(logs).collect();
+        "2 50 1000".parse::<Succession>().unwrap().decide(NodeId::new(2), &others)
+    }
+
     #[test]
-    fn only_a_log_with_further_entries_objects() {
-        let recovery: Succession = "2 50 1000 1 2".parse().expect("a recovery");
-        for (end, own, objects) in [
-            ((2, 50), "", false),
-            ((1, 90), "", false),
-            ((2, 51), "", true),
-            ((3, 10), "", true),
-            ((1000, 51), "", false),
-            ((999, 51), "2 50 999", false),
-            ((999, 61), "2 60 999", true),
-            ((1000, 51), "2 50 1000", true),
-            ((1001, 61), "2 60 1001", false),
-        ] {
-            assert_eq!(
-                recovery.overrides(end, own.parse().ok().as_ref()),
-                objects,
-                "{end:?} {own}"
-            );
-        }
+    fn recovery_proceeds_only_if_no_survivor_has_further_entries() {
+        let n = NodeId::new;
+        assert_eq!(decide(&[]), Proceed);
+        assert_eq!(decide(&[(2, 50, None), (1, 90, None), (2, 50, Some(999))]), Proceed);
+        assert_eq!(decide(&[(2, 50, None), (2, 51, None)]), RepeatOn(n(3)));
+        assert_eq!(decide(&[(3, 10, None), (2, 51, None)]), RepeatOn(n(1)));
+        assert_eq!(decide(&[(2, 60, Some(999))]), RepeatOn(n(1)));
+        assert_eq!(decide(&[(2, 40, Some(1000))]), RepeatOn(n(2)));
+    }
+
+    #[test]
+    fn superseded_recovery_waits_until_its_log_cannot_be_elected() {
+        let n = NodeId::new;
+        let (winner, behind, superseded) = ((1100, 61, None), (2, 50, None), (2, 50, Some(999)));
+        assert_eq!(decide(&[(2, 60, Some(1100)), (2, 60, None)]), Await(n(1)));
+        assert_eq!(decide(&[winner]), Proceed);
+        assert_eq!(decide(&[winner, behind]), Await(n(3)));
+        assert_eq!(decide(&[winner, winner]), Proceed);
+        assert_eq!(decide(&[winner, winner, behind]), Proceed);
+        assert_eq!(decide(&[winner, superseded]), Proceed);
+        assert_eq!(decide(&[superseded, winner]), Await(n(1)));
     }
 }

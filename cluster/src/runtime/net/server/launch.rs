@@ -91,15 +91,18 @@ impl Launch {
 
     pub(crate) fn start(mut self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
         let (rivals, founding) = (self.startup.rivals.take(), self.startup.founding.clone());
-        // The node must not serve while it may be a second cluster.
-        let pauses = rivals.is_some() || founding.is_some();
+        let recovery = self.startup.recovery.clone();
+        // The node must not serve while it may be a second cluster, or may overwrite a longer log.
+        let pauses = rivals.is_some() || founding.is_some() || recovery.is_some();
         if pauses {
             self.state.inbox.control(Control::Pause);
         }
         let running = self.start_threads(workers).map_err(StartError::system(ATTEMPT))?;
         rivals.map(Rivals::finish).transpose()?;
         founding.map(|it| it.finish(&running.state.net.limits)).transpose()?;
-        if pauses {
+        if let Some((ticker, recovery)) = running.ticker.as_ref().zip(recovery) {
+            ticker.settle(recovery);
+        } else if pauses {
             running.state.inbox.control(Control::Resume);
         }
         Ok(running)
@@ -109,7 +112,14 @@ impl Launch {
         let Self { state, answers, startup, event_loop, roster_tasks: (roster_tasks, tasks) } =
             self;
         let Startup {
-            setup, protocol, mut file, listener: (listener, addr), claim, founding, ..
+            setup,
+            protocol,
+            mut file,
+            listener: (listener, addr),
+            claim,
+            founding,
+            recovery,
+            ..
         } = startup;
         let Claim { boot_id, directory, .. } = claim;
         let (here, (data_dir, disk)) = (setup.here, directory.unzip());
@@ -119,6 +129,7 @@ impl Launch {
             peers: Arc::clone(&state.peers),
             roster_tasks: roster_tasks.clone(),
             founding,
+            recovery,
             roles: setup.roles,
             planted: setup.planted,
             admission: Arc::clone(&state.admission),

@@ -7,7 +7,6 @@ use serde::Serialize;
 use super::peer_table::PeerTable;
 use super::unsent::Unsent;
 use crate::net::identity::disk::Disk;
-use crate::net::identity::succession::LogEnd;
 use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
 use crate::{Node, NodeId};
 
@@ -46,16 +45,7 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
         self.disk.iter().for_each(|disk| disk.note_write());
     }
 
-    fn note_boot(&mut self, gauges: &[(&'static str, u64)]) {
-        self.disk.iter().for_each(|disk| disk.note_boot(log_end(gauges)));
+    fn note_boot(&mut self) {
+        self.disk.iter().for_each(|disk| disk.note_boot());
     }
-
-    fn note_durable(&mut self, node: &N) {
-        self.disk.iter().for_each(|disk| disk.note_durable(|| log_end(&node.gauges())));
-    }
-}
-
-fn log_end(gauges: &[(&'static str, u64)]) -> LogEnd {
-    let gauge = |name| gauges.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
-    (gauge(crate::LAST_TERM), gauge(crate::LAST_INDEX))
 }

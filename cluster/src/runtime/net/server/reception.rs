@@ -7,6 +7,7 @@ use crossbeam_channel::Sender;
 use super::founding::Founding;
 use super::hosted::Inbox;
 use super::peer_table::{PeerTable, Peers};
+use super::recovery::Recovery;
 use super::roles::Roles;
 use super::roster_task::RosterTask;
 use super::session::{ClientBudgets, ClientProfile, Session};
@@ -35,6 +36,7 @@ pub(crate) struct Reception {
     pub(crate) peers: Arc<PeerTable>,
     pub(crate) roster_tasks: Sender<RosterTask>,
     pub(crate) founding: Option<Arc<Founding>>,
+    pub(crate) recovery: Option<Arc<Recovery>>,
     pub(crate) roles: Roles,
     pub(crate) planted: Planted,
     pub(crate) admission: Arc<Admission>,
@@ -190,7 +192,10 @@ impl Reception {
             }
             Kind::GaugesRequest => {
                 if let Some(reply) = session.ask_gauges(self.inbox.gate(), frame)? {
-                    self.inbox.control(Control::Gauges(reply));
+                    match self.recovery.as_deref().and_then(Recovery::gauges) {
+                        Some(gauges) => reply(Some(gauges)),
+                        None => _ = self.inbox.control(Control::Gauges(reply)),
+                    }
                 }
                 Ok(())
             }

@@ -13,6 +13,7 @@ use wal::Wal;
 use super::founding::Founding;
 use super::hosted::Protocol;
 use super::promotion;
+use super::recovery::Recovery;
 use super::rivals::Rivals;
 use super::roles::Roles;
 use crate::net::address::{self, Address, Resolve};
@@ -73,6 +74,7 @@ pub(crate) struct Startup {
     pub(crate) listener: (Listener, SocketAddr),
     pub(crate) claim: Claim,
     pub(crate) rivals: Option<Rivals>,
+    pub(crate) recovery: Option<Arc<Recovery>>,
     pub(crate) founding: Option<Arc<Founding>>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
@@ -167,6 +169,10 @@ impl Setup {
             Some(directory) => Rivals::begin(directory, self.here, &file.roster(), client)?,
             None => None,
         };
+        let recovery = match directory.filter(|_| !self.planted.is(Bug::FollowsAnySurvivor)) {
+            Some(directory) => Recovery::load(directory, client)?.map(Arc::new),
+            None => None,
+        };
         let founding = match directory.filter(|_| !self.planted.is(Bug::FoundsAlone)) {
             Some(directory) => Founding::begin(directory, is_alone, claim.is_empty)?.map(Arc::new),
             None => None,
@@ -183,6 +189,7 @@ impl Setup {
             listener,
             claim,
             rivals,
+            recovery,
             founding,
             declared,
         })

@@ -1,4 +1,5 @@
-//! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks and its lineage.
+//! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks and its lineage. It
+//! also drives a pending [`Recovery`].
 
 use std::io;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, Sender};
 use platform::thread::JoinHandle;
 
+use super::recovery::Recovery;
 use super::state::ServerState;
 use crate::NodeId;
 use crate::net::identity::data_dir::DataDirError;
@@ -19,7 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Saves the identity periodically, and a last time when it is stopped.
 pub(crate) struct Ticker {
-    stop: Sender<()>,
+    /// The thread stops when this is dropped.
+    recoveries: Sender<Arc<Recovery>>,
     thread: JoinHandle<()>,
 }
 
@@ -29,29 +32,34 @@ impl Ticker {
         disk: Arc<Disk>,
         server: Arc<ServerState>,
     ) -> io::Result<Self> {
-        let (stop, stopped) = crossbeam_channel::bounded(1);
+        let (recoveries, received) = crossbeam_channel::bounded::<Arc<Recovery>>(1);
         let run = move || {
-            let mut has_failed = false;
+            let (mut has_failed, mut recovery) = (false, None);
             loop {
-                let is_last =
-                    platform::sync::receive(&stopped, INTERVAL) != Err(RecvTimeoutError::Timeout);
+                let event = platform::sync::receive(&received, INTERVAL);
                 let saved = tick(&disk, &server);
                 if let Some(error) = saved.as_ref().err().filter(|_| !has_failed) {
                     logging::identity_unsaved(node, error);
                 }
                 has_failed = saved.is_err();
-                if is_last {
+                if matches!(event, Err(RecvTimeoutError::Disconnected)) {
                     return;
                 }
+                recovery = event.ok().or(recovery).filter(|it| !it.settle(&server));
             }
         };
         let thread = spawn_thread(&format!("identity {node}"), Box::new(run))?;
-        Ok(Self { stop, thread })
+        Ok(Self { recoveries, thread })
+    }
+
+    /// Makes the thread try to settle `recovery` at once, and then at each tick.
+    pub(crate) fn settle(&self, recovery: Arc<Recovery>) {
+        let _ = self.recoveries.send(recovery);
     }
 
     /// Signals the thread to save once more and exit, and returns the thread's handle.
     pub(crate) fn stop(self) -> JoinHandle<()> {
-        drop(self.stop);
+        drop(self.recoveries);
         self.thread
     }
 }

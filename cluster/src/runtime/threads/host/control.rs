@@ -124,7 +124,7 @@ impl<N: Node> Host<N> {
             }
         }
         self.finish_batch(self.now(), DiskAccess::Allowed);
-        self.setup.transport.note_boot(&self.node.as_ref().map(N::gauges).unwrap_or_default());
+        self.setup.transport.note_boot();
     }
 
     /// Takes the node down after it has called [`fail_node`](crate::store::fail_node). Returns `None` if the host was

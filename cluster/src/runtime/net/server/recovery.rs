@@ -1,0 +1,106 @@
+//! Keeps a recovered node paused until the other survivors [confirm its recovery](crate::net::identity::succession).
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::state::ServerState;
+use crate::net::client::roster_client::RosterClient;
+use crate::net::identity::data_dir::{self, DataDirError};
+use crate::net::identity::succession::{Decision, Log, Succession};
+use crate::net::logging;
+use crate::net::transport::context::NetContext;
+use crate::runtime::store::OpenError;
+use crate::runtime::threads::Refusal;
+use crate::runtime::threads::mailbox::Control;
+
+/// The file that exists while a recovery is pending.
+const FILE: &str = "recovered";
+/// The read limit for the file, in bytes.
+const LENGTH_MAX: u64 = 1 << 16;
+/// The time that a round waits for replies.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A recovery that was pending when the server started.
+pub(crate) struct Recovery {
+    directory: PathBuf,
+    succession: Succession,
+    net: Arc<NetContext>,
+    rounds: AtomicU64,
+    is_pending: AtomicBool,
+}
+
+impl Recovery {
+    /// Returns the pending recovery of `directory`, if any. `net` returns the context of a client.
+    pub(crate) fn load(
+        directory: &Path,
+        net: impl FnOnce() -> Arc<NetContext>,
+    ) -> Result<Option<Self>, DataDirError> {
+        Ok(read_succession(directory)?.map(|succession| Self {
+            directory: directory.to_owned(),
+            succession,
+            net: net(),
+            rounds: AtomicU64::new(0),
+            is_pending: AtomicBool::new(true),
+        }))
+    }
+
+    /// Returns the gauges that stand in for those of the paused node.
+    pub(crate) fn gauges(&self) -> Option<Vec<(&'static str, u64)>> {
+        self.is_pending.load(Ordering::Relaxed).then(|| self.succession.gauges())
+    }
+
+    /// Asks the other survivors once. Returns `true` if this has resumed the node or has taken it down.
+    pub(crate) fn settle(&self, server: &ServerState) -> bool {
+        let problem = match self.decide(server) {
+            Decision::Await(survivor) => {
+                if self.rounds.fetch_add(1, Ordering::Relaxed).is_power_of_two() {
+                    logging::recovery_waits(server.here, survivor);
+                }
+                return false;
+            }
+            Decision::RepeatOn(best) => format!(
+                "the recovery conflicts with the log of another survivor: stop the survivors, and repeat \
+                 `recover --survivors` on {best} only"
+            ),
+            Decision::Proceed => match data_dir::remove(&self.directory, FILE) {
+                Ok(()) => {
+                    self.is_pending.store(false, Ordering::Relaxed);
+                    server.inbox.control(Control::Resume);
+                    return true;
+                }
+                Err(error) => format!("{error}: check the disk"),
+            },
+        };
+        let error = OpenError::Corrupt { place: self.directory.display().to_string(), problem };
+        server.inbox.control(Control::Refuse(Refusal::Closed(error)));
+        true
+    }
+
+    fn decide(&self, server: &ServerState) -> Decision {
+        let (here, peers) = (server.here, server.peers.latest());
+        let is_asked = |id| id != here && self.succession.survivors.contains(&id);
+        let (ids, addresses): (Vec<_>, Vec<_>) =
+            peers.roster.nodes().filter(|it| is_asked(it.0)).unzip();
+        let client = RosterClient::connect(&self.net, Some(here), &addresses, TIMEOUT);
+        let replies = client.map(RosterClient::fetch_gauges).unwrap_or_default();
+        let log = |(index, id)| {
+            Ok((id, replies.get(&index).and_then(|it| Log::from_gauges(it)).ok_or(id)?))
+        };
+        let logs: Result<BTreeMap<_, _>, _> = ids.into_iter().enumerate().map(log).collect();
+        logs.map_or_else(Decision::Await, |logs| self.succession.decide(here, &logs))
+    }
+}
+
+/// Reads the pending recovery of `directory`.
+pub(crate) fn read_succession(directory: &Path) -> Result<Option<Succession>, DataDirError> {
+    data_dir::parse(directory, FILE, LENGTH_MAX)
+}
+
+/// Stores the recovery that has just run in `directory`.
+#[cfg(feature = "cli")]
+pub(crate) fn store_succession(directory: &Path, new: &Succession) -> Result<(), DataDirError> {
+    data_dir::replace(directory, FILE, &format!("{new}\n"))
+}
