@@ -11,6 +11,8 @@ use crate::{LAST_INDEX, LAST_TERM, NodeId};
 
 /// The name of the gauge with the term of a pending recovery.
 const RECOVERY_TERM: &str = "recovery term";
+/// The name of the gauge with the number of voters.
+const VOTERS: &str = "voters";
 
 /// The term and the index of the last entry of a log.
 pub(crate) type LogEnd = (u64, u64);
@@ -32,6 +34,7 @@ pub(crate) struct Log {
     end: LogEnd,
     /// The term of the pending recovery.
     recovery: Option<u64>,
+    voters: Option<u64>,
 }
 
 /// The next step of a node with a pending recovery.
@@ -51,7 +54,7 @@ impl Log {
         let gauge = |name| gauges.iter().find(|it| it.0 == name).map(|it| it.1);
         // Earlier releases report no term.
         let end = (gauge(LAST_TERM).unwrap_or(0), gauge(LAST_INDEX)?);
-        Some(Self { end, recovery: gauge(RECOVERY_TERM) })
+        Some(Self { end, recovery: gauge(RECOVERY_TERM), voters: gauge(VOTERS) })
     }
 
     fn last_term(self) -> u64 {
@@ -73,7 +76,7 @@ impl Succession {
         };
         match latest.recovery {
             Some(term) if term > self.term => Decision::Await(id),
-            None if latest.end.0 >= self.term => follow(here, others, latest.end.0),
+            None if latest.end.0 >= self.term => follow(here, others, latest),
             recovery => {
                 let ends = others.iter().map(|(&id, log)| (log.end, id));
                 let (end, best) = ends.fold((self.base, here), Ord::max);
@@ -87,13 +90,17 @@ impl Succession {
     }
 }
 
-/// Lets `here` follow a later recovery, unless it would complete a majority of nodes whose logs have not reached `term`.
+/// Lets `here` follow a later recovery, unless it would complete a majority of nodes whose logs are behind `latest`.
 /// Such a majority could elect the superseded log. Superseded nodes proceed in the order of their ids.
-fn follow(here: NodeId, others: &BTreeMap<NodeId, Log>, term: u64) -> Decision {
+fn follow(here: NodeId, others: &BTreeMap<NodeId, Log>, latest: &Log) -> Decision {
     let active = others.iter().filter(|&(&id, log)| log.recovery.is_none() || id < here);
-    let behind = Vec::from_iter(active.filter(|it| it.1.last_term() < term).map(|it| *it.0));
+    let behind =
+        Vec::from_iter(active.filter(|it| it.1.last_term() < latest.end.0).map(|it| *it.0));
+    // Any of those nodes may be a learner, and the later recovery would then need this node's vote.
+    let survivors = others.len() as u64 + 1;
+    let learners = survivors.saturating_sub(latest.voters.unwrap_or(survivors));
     match behind.first() {
-        Some(&id) if 2 * (behind.len() + 1) > others.len() + 1 => Decision::Await(id),
+        Some(&id) if 2 * (behind.len() as u64 + 1) > survivors + learners => Decision::Await(id),
         _ => Decision::Proceed,
     }
 }
@@ -124,8 +131,11 @@ mod tests {
 
     /// Returns the decision of n2. `others` has the term, the index and the pending recovery of n1, n3, and so on.
     fn decide(others: &[(u64, u64, Option<u64>)]) -> Decision {
-        let logs =
-            others.iter().map(|&(term, index, recovery)| Log { end: (term, index), recovery });
+        let logs = others.iter().map(|&(term, index, recovery)| Log {
+            end: (term, index),
+            recovery,
+            voters: None,
+        });
         let others = [1, 3, 4, 5].map(NodeId::new).into_iter().zip(logs).collect();
         "2 50 1000".parse::<Succession>().unwrap().decide(NodeId::new(2), &others)
     }
