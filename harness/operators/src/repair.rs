@@ -33,8 +33,8 @@ const REMEDIES: &[&str] = &[
     "expected nodes of the cluster",
     "expected only the members",
     "its number of nodes",
-    "repeat `recover --survivors` on",
     "run the restore again",
+    "start only that node",
     "start with the previous replication",
     "stop the process that uses it",
 ];

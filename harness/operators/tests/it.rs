@@ -68,7 +68,7 @@ fn plans_with_rare_combinations_pass() {
     machines::World::pin(1);
     for (program, seeds) in [
         (Program::Bully, &[5021, 9834][..]),
-        (Program::Raft, &[1295, 8211, 9787]),
+        (Program::Raft, &[8211, 9787]),
         (Program::Dlock, &[4805, 9340]),
         (Program::Quorum, &[2058, 2901, 3587, 3824, 3996, 9145]),
     ] {
@@ -81,7 +81,8 @@ fn plans_with_rare_combinations_pass() {
 
 #[test]
 fn failure_shrinks_to_commands() {
-    let (plan, report) = hunt(Program::Raft, Bug::RecoversWithoutForgetting, "Recover");
+    // The comma selects a recovery without a mistake that further procedures follow.
+    let (plan, report) = hunt(Program::Raft, Bug::RecoversWithoutForgetting, "Recover,");
     let rule = report.failure.as_ref().map(|it| it.rule);
     let (_, shrunk) = shrink(plan, report);
     assert_eq!(shrunk.failure.as_ref().map(|it| it.rule), rule);

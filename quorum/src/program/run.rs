@@ -125,8 +125,8 @@ impl Run {
     fn check_location(&self) -> Result<(), Failure> {
         let id = self.serving.id();
         if is_unlocated(&self.datacentres, id) && owner_of(self.serving.data())?.is_none() {
-            let expected = "this node in a `--datacentre`: check the id, or add it to one";
-            return Err(InvalidConfig::new("datacentres", format!("without {id}"), expected).into());
+            let expected = "a node that is in a `--datacentre`: check the id, or add it to one";
+            return Err(InvalidConfig::new("id", id, expected).into());
         }
         Ok(())
     }

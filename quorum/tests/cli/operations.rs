@@ -71,7 +71,7 @@ fn mistyped_datacentres_of_one_node_change_nothing() {
     let mut nodes = Nodes::new(3, "--replication 1");
     nodes.start_with(3, "--datacentre a=1 --datacentre b=2");
     let (status, log) = nodes.exit(3);
-    assert!(status.code() == Some(2) && log.contains("without n3"), "{status}: {log}");
+    assert!(status.code() == Some(2) && log.contains("id is n3"), "{status}: {log}");
     (1..=3).for_each(|node| nodes.start_with(node, right));
     (1..=3).for_each(|node| nodes.expect_ready(node, "200"));
 

@@ -75,7 +75,8 @@ impl RecoverArgs {
     }
 
     /// Records that [`recover`](Self::recover) has continued, in the term `term`, a log with the
-    /// [end](Self::log_end) `base`. The node then waits for all survivors, and goes down if one has a later log.
+    /// [end](Self::log_end) `base`. The node then waits for all survivors, and goes down if one has a later log or
+    /// its own recovery.
     ///
     /// # Errors
     /// Fails if the directory cannot be written.

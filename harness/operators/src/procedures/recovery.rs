@@ -21,8 +21,8 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     operator.rng.shuffle(&mut survivors);
     let count = if is_large { 3 } else { 1 + operator.rng.index(survivors.len() / 2) };
     let lost = survivors.split_off(count);
-    let learner =
-        (site.program == Program::Raft && operator.rng.below(4) == 0).then(|| survivors[0].0);
+    let learner = (site.program == Program::Raft && operator.rng.below(4) == 0)
+        .then(|| survivors[operator.rng.index(count)].0);
     if let Some(learner) = learner {
         site.run(0, &format!("members demote {learner}"));
     }
@@ -47,7 +47,9 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         survivors.iter().for_each(|&(_, host)| operator.stop(host));
         let command = |id| format!("recover --data {DATA} --id {id} --nodes {all}");
         let last = |&(id, host): &(Id, HostId)| last_entry(&site, host, &command(id));
-        let (id, host) = survivors.iter().copied().max_by_key(last).expect("a survivor");
+        let reads_refusals = !is_first && operator.coin();
+        let rank = |it: &(Id, HostId)| (reads_refusals && is_advised(&site, it.0), last(it));
+        let (id, host) = survivors.iter().copied().max_by_key(rank).expect("a survivor");
         if !std::mem::take(&mut is_first) {
             // The first attempt may have excluded the other survivors.
             survivors.retain(|it| it.0 == id);
@@ -81,7 +83,7 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
             }
             operator.start(host, &line);
         }
-        await_survivors(operator, &survivors, command)?;
+        survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host))?;
         if let Some(learner) = learner.filter(|learner| survivors.iter().any(|it| it.0 == *learner))
         {
             operator.command(0, &format!("members add {learner}"))?;
@@ -91,35 +93,11 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
 }
 
-/// Waits until the survivors are ready. If one asks for another recovery, the operator may follow that advice, which
-/// must then help.
-fn await_survivors(
-    operator: &mut Operator,
-    survivors: &[(Id, HostId)],
-    command: impl Fn(Id) -> String,
-) -> Result<(), Stalled> {
-    let site = operator.site.clone();
-    let wait =
-        |operator: &mut Operator| survivors.iter().try_for_each(|it| operator.await_ready(it.1));
-    let is_named = |id: Id| {
-        let advice = format!("`recover --survivors` on n{id} only");
-        !site.hosts(|it| it.refusal.as_ref().is_some_and(|it| it.contains(&advice))).is_empty()
-    };
-    let named = || survivors.iter().copied().find(|it| is_named(it.0));
-    let mut result = wait(operator);
-    if result.is_ok() || named().is_none() || operator.coin() {
-        return result;
-    }
-    // If the named machine's clock is behind, only its second recovery has the highest term.
-    for (id, host) in std::iter::from_fn(named).take(2) {
-        survivors.iter().for_each(|it| operator.stop(it.1));
-        operator.command(host, &format!("{} --survivors {}", command(id), site.member_ids()))?;
-        for &(_, host) in survivors {
-            operator.start(host, &site.host(host, |it| it.right_line.clone()));
-        }
-        result = wait(operator);
-    }
-    result.inspect_err(|problem| site.ledger().fail("a remedy does not help", problem.clone()))
+/// Returns `true` if the last words of a member ask for a recovery on `id`.
+fn is_advised(site: &Site, id: Id) -> bool {
+    let advice = format!("`recover --survivors {id}` on n{id}");
+    let refusal = |host| site.host(host, |it| it.refusal.clone());
+    site.members().into_values().filter_map(refusal).any(|it| it.contains(&advice))
 }
 
 /// Inspects a survivor, and returns the term and the index of its last entry.

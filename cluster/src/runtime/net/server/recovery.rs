@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::state::ServerState;
+use crate::NodeId;
 use crate::net::client::roster_client::RosterClient;
 use crate::net::identity::data_dir::{self, DataDirError};
-use crate::net::identity::succession::{Decision, Log, Succession};
+use crate::net::identity::succession::{Log, Succession};
 use crate::net::logging;
 use crate::net::transport::context::NetContext;
 use crate::runtime::store::OpenError;
@@ -17,7 +18,7 @@ use crate::runtime::threads::Refusal;
 use crate::runtime::threads::mailbox::Control;
 
 /// The file that exists while a recovery is pending.
-const FILE: &str = "recovered";
+const FILE: &str = "succession";
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 16;
 /// The time that a round waits for replies.
@@ -54,32 +55,32 @@ impl Recovery {
 
     /// Asks the other survivors once. Returns `true` if this has resumed the node or has taken it down.
     pub(crate) fn settle(&self, server: &ServerState) -> bool {
-        let problem = match self.decide(server) {
-            Decision::Await(survivor) => {
+        let logs = match self.fetch_logs(server) {
+            Ok(logs) => logs,
+            Err(survivor) => {
                 if self.rounds.fetch_add(1, Ordering::Relaxed).is_power_of_two() {
                     logging::recovery_waits(server.here, survivor);
                 }
                 return false;
             }
-            Decision::RepeatOn(best) => format!(
-                "the recovery conflicts with the log of another survivor: stop the survivors, and repeat \
-                 `recover --survivors` on {best} only"
-            ),
-            Decision::Proceed => match data_dir::remove(&self.directory, FILE) {
-                Ok(()) => {
-                    self.is_pending.store(false, Ordering::Relaxed);
-                    server.inbox.control(Control::Resume);
-                    return true;
-                }
-                Err(error) => format!("{error}: check the disk"),
-            },
+        };
+        let confirmed =
+            self.succession.check(server.here, &logs).map_err(conflict).and_then(|()| {
+                data_dir::remove(&self.directory, FILE)
+                    .map_err(|error| format!("{error}: check the disk"))
+            });
+        let Err(problem) = confirmed else {
+            self.is_pending.store(false, Ordering::Relaxed);
+            server.inbox.control(Control::Resume);
+            return true;
         };
         let error = OpenError::Corrupt { place: self.directory.display().to_string(), problem };
         server.inbox.control(Control::Refuse(Refusal::Closed(error)));
         true
     }
 
-    fn decide(&self, server: &ServerState) -> Decision {
+    /// Returns the logs of the other survivors, or a survivor that has not replied.
+    fn fetch_logs(&self, server: &ServerState) -> Result<BTreeMap<NodeId, Log>, NodeId> {
         let (here, peers) = (server.here, server.peers.latest());
         let is_asked = |id| id != here && self.succession.survivors.contains(&id);
         let (ids, addresses): (Vec<_>, Vec<_>) =
@@ -89,9 +90,18 @@ impl Recovery {
         let log = |(index, id)| {
             Ok((id, replies.get(&index).and_then(|it| Log::from_gauges(it)).ok_or(id)?))
         };
-        let logs: Result<BTreeMap<_, _>, _> = ids.into_iter().enumerate().map(log).collect();
-        logs.map_or_else(Decision::Await, |logs| self.succession.decide(here, &logs))
+        ids.into_iter().enumerate().map(log).collect()
     }
+}
+
+/// Returns the refusal of a recovery, given the survivor with the latest log.
+fn conflict(best: NodeId) -> String {
+    format!(
+        "another survivor has a later log or its own recovery: unless the others serve, stop all survivors, run \
+         `recover --survivors {}` on {best}, and start only that node; once the cluster serves, start each stopped \
+         survivor with an empty directory and `--join`",
+        best.get()
+    )
 }
 
 /// Reads the pending recovery of `directory`.
