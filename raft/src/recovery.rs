@@ -16,8 +16,8 @@
 //!    available.
 //! 3. On the chosen node only, call [`go_on_with`](Survivor::go_on_with) with all nodes that should remain, including
 //!    the chosen node. Then start those nodes normally. If you chose the wrong node and have not started any node yet,
-//!    repeat the call on the right node. The later call wins, according to the machines' clocks. Start the wrongly
-//!    chosen node last, once the other nodes are serving.
+//!    repeat the call on the right node, and treat the wrongly chosen node as lost. The later call has the higher term,
+//!    according to the machines' clocks, but the configuration of the earlier call may still elect its node.
 //! 4. If the lost nodes reappear, wipe them and [add](crate::Change::AddVoter) them as new voters. **If none of the
 //!    initial voters has kept its disk, start each node only after the previous node has been added**, because several
 //!    empty nodes would bootstrap a separate cluster. Nodes that keep their old disks are harmless once a survivor

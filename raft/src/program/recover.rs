@@ -60,7 +60,7 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     say!("its configuration is {} ({})", survey.configuration, survey.configured_at)?;
     if let Some(configuration) = gone_on? {
         say!("from now on with {configuration}")?;
-        say!("start all survivors, and then add machines with empty directories and `--join`")?;
+        say!("start these nodes, and then add machines with empty directories and `--join`")?;
     } else if !survey.votes_here() {
         say!(
             "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"
