@@ -86,7 +86,7 @@ impl Term {
     /// Returns the starting term of the next generation, for a recovery at the Unix time `seconds`. Returns `None` if
     /// no generation is left.
     ///
-    /// Separate recoveries from two logs start different terms, and the later recovery wins.
+    /// Separate recoveries from two logs start different terms, and the later recovery has the higher term.
     pub(crate) fn next_generation(self, seconds: u64) -> Option<Self> {
         let first = (self.generation() + 1) * Self::GENERATION;
         // Leave at least half of the generation's terms for elections.

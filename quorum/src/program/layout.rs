@@ -138,7 +138,7 @@ fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Re
     }
 }
 
-/// Checks that all nodes would propose the same layout for `holders`. Each node takes the zones from its own options.
+/// Checks that the nodes that reply would give `holders` the same shares. Each node takes the zones from its own options.
 fn check_agreement(cluster: &ClusterArgs, holders: &Holders) -> anyhow::Result<()> {
     let previews = ask_each(cluster, None, &proposal(holders, true), CONFIRM_TIMEOUT)?;
     let previews = previews.iter().filter_map(|(id, it)| Some((id, it.as_ref().ok()?)));

@@ -1,8 +1,8 @@
 //! Decides whether a recovery has run on the right survivor. This module performs no I/O.
 //!
 //! A recovery is pending until its node has compared logs with all other survivors. A majority would not suffice,
-//! because a single survivor may hold an acknowledged write. A node whose recovery fails this check must never take
-//! part again, not even after a later recovery elsewhere: its own configuration may suffice to elect it.
+//! because a single survivor may hold an acknowledged write. The node repeats the check at each start until it passes.
+//! A later recovery elsewhere fails the check too, because this node's own configuration may suffice to elect it.
 
 use std::collections::BTreeMap;
 use std::fmt;
