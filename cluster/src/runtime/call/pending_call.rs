@@ -1,5 +1,6 @@
 //! The retry loop of a call, which tries nodes in turn until a response arrives or the deadline passes.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Wake, Waker};
 use std::time::{Duration, Instant};
@@ -136,6 +137,20 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
         self.only.as_ref().map_or_else(|| self.caller.members(), std::slice::from_ref)
     }
 
+    /// Returns the nodes from which the call chooses its next attempt.
+    ///
+    /// A request waits for the first connection to its node, so each machine that is off would cost a new client one
+    /// timeout. After the first timeout, the call therefore prefers the nodes that have connected.
+    fn candidates(&self, state: &State<N, O>) -> Cow<'_, [NodeId]> {
+        let members = self.members();
+        if state.silent == 0 {
+            return members.into();
+        }
+        let is_connected = |node: &NodeId| self.caller.port().obstacle(*node).is_none();
+        let connected = Vec::from_iter(members.iter().copied().filter(is_connected));
+        if connected.is_empty() { members.into() } else { connected.into() }
+    }
+
     /// Sends the request if the operation is ready.
     fn ask(self: &Arc<Self>, state: &mut State<N, O>, now: Instant) -> Next<N> {
         state.sent = now;
@@ -264,7 +279,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             }
         }
         let hint = hint.filter(|_| self.only.is_none());
-        match state.retry.turned_away(self.members(), hint, now) {
+        match state.retry.turned_away(&self.candidates(state), hint, now) {
             None => self.fail(state),
             Some(at) if at <= now => self.ask(state, now),
             Some(until) => {
@@ -289,7 +304,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
                     state.running.push((state.retry.node(), state.current));
                 }
                 state.doubtful |= state.operation.has_effect();
-                state.retry.pass_over(self.members());
+                state.retry.pass_over(&self.candidates(state));
                 self.ask(state, now)
             }
             Stage::Asked | Stage::Resting { .. } => self.set_alarm(state, Next::Nothing),
