@@ -73,7 +73,7 @@ pub(super) fn forgot(node: NodeId, directory: &Path) {
 }
 
 pub(super) fn recovery_waits(node: NodeId, survivor: NodeId) {
-    warn!(target: "cluster::net", %node, %survivor, "the recovery waits for a survivor: start it, or repeat `recover` without it");
+    warn!(target: "cluster::net", %node, %survivor, "the recovery waits for a survivor: start it with this release and check `--nodes`, or repeat `recover` without it");
 }
 
 /// Logs that the identity file cannot be written. The node retries every second.

@@ -35,11 +35,10 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Returns `None` for the gauges of a node that is down or paused.
+    /// Returns `None` for the gauges of a node that is down, is paused, or runs a release that reports no term.
     pub(crate) fn from_gauges(gauges: &[(String, u64)]) -> Option<Self> {
         let gauge = |name| gauges.iter().find(|it| it.0 == name).map(|it| it.1);
-        // Earlier releases report no term.
-        let end = (gauge(LAST_TERM).unwrap_or(0), gauge(LAST_INDEX)?);
+        let end = (gauge(LAST_TERM)?, gauge(LAST_INDEX)?);
         Some(Self { end, has_recovery: gauge(PENDING).is_some() })
     }
 }
@@ -84,6 +83,13 @@ impl FromStr for Succession {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn log_without_a_term_cannot_be_compared() {
+        let gauges = [(LAST_INDEX.to_owned(), 50), (LAST_TERM.to_owned(), 2)];
+        assert_eq!(Log::from_gauges(&gauges).map(|it| it.end), Some((2, 50)));
+        assert!(Log::from_gauges(&gauges[..1]).is_none());
+    }
 
     #[test]
     fn only_a_single_recovery_on_a_latest_log_is_confirmed() {

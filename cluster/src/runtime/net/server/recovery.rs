@@ -79,18 +79,18 @@ impl Recovery {
         true
     }
 
-    /// Returns the logs of the other survivors, or a survivor that has not replied.
+    /// Returns the logs of the other survivors, or a survivor that is unlisted or has not reported its log.
     fn fetch_logs(&self, server: &ServerState) -> Result<BTreeMap<NodeId, Log>, NodeId> {
         let (here, peers) = (server.here, server.peers.latest());
-        let is_asked = |id| id != here && self.succession.survivors.contains(&id);
-        let (ids, addresses): (Vec<_>, Vec<_>) =
-            peers.roster.nodes().filter(|it| is_asked(it.0)).unzip();
+        let others = self.succession.survivors.iter().copied().filter(|&id| id != here);
+        let address = |id| peers.roster.address(id).cloned().ok_or(id);
+        let addresses = others.clone().map(address).collect::<Result<Vec<_>, _>>()?;
         let client = RosterClient::connect(&self.net, Some(here), &addresses, TIMEOUT);
         let replies = client.map(RosterClient::fetch_gauges).unwrap_or_default();
         let log = |(index, id)| {
             Ok((id, replies.get(&index).and_then(|it| Log::from_gauges(it)).ok_or(id)?))
         };
-        ids.into_iter().enumerate().map(log).collect()
+        others.enumerate().map(log).collect()
     }
 }
 
