@@ -54,3 +54,17 @@ fn machines_join_move_and_leave_while_the_others_run() {
     fleet.stop(4);
     assert_grants(&fleet, new, &mut token);
 }
+
+#[test]
+fn node_that_only_a_follower_lists_can_be_forgotten() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(DLOCK));
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    await_voters(&fleet, 3);
+    fleet.stop(3);
+    assert_grants(&fleet, new, &mut 0);
+    fleet.start(new, 3, &format!("--nodes {}", fleet.nodes(4)));
+    fleet.run(new, "members --timeout 2s forget 4");
+    fleet.until(new, &format!("status --nodes {}", fleet.address(3)), 0, |said| {
+        !said.contains("n4")
+    });
+}

@@ -12,6 +12,8 @@ use crate::{InvalidConfig, NodeId};
 
 /// The delay between the attempts of [`ClusterArgs::retry`].
 const RETRY: Duration = Duration::from_millis(100);
+/// The time that the servers have for sending their rosters after a removal has failed.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The arguments of the `members` command.
 #[derive(Clone, Debug, clap::Args)]
@@ -188,6 +190,9 @@ impl ClusterArgs {
     /// call before the node is unlisted. Another command or the node's own join may activate the node in between, so a
     /// second call follows, in which an unknown node is not an error. If that call fails, the node is listed again.
     ///
+    /// The leader may not know a node that only an outdated `--nodes` has listed. For such a node, only the second call
+    /// must succeed.
+    ///
     /// # Errors
     /// Returns the error of `remove` or of [`change_roster`](Self::change_roster).
     pub fn remove_member<N: NetNode, E: From<Failure>>(
@@ -196,9 +201,12 @@ impl ClusterArgs {
         mut remove: impl FnMut(NodeId, bool) -> Result<(), E>,
     ) -> Result<(), E> {
         let (remote, change) = (self.connect::<N>()?, RosterChange::Forget(node));
-        let address = remote.nodes(self.timeout).into_iter().find(|it| it.0 == node).map(|it| it.1);
-        if remote.forgotten_at(node).is_none() {
-            remove(node, true)?;
+        let mut address =
+            remote.nodes(self.timeout).into_iter().find(|it| it.0 == node).map(|it| it.1);
+        if remote.forgotten_at(node).is_none()
+            && let Err(error) = remove(node, true)
+        {
+            address = Some(remote.stray_at(node, SURVEY_TIMEOUT.min(self.timeout)).ok_or(error)?);
         }
         // The first step has taken effect, so the error must not say that nothing was done.
         let changed = remote.change_roster(&change, self.timeout).map_err(|error| match error {

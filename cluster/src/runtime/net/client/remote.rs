@@ -173,6 +173,19 @@ impl<N: NetNode> Remote<N> {
         Ok(())
     }
 
+    /// Returns the address of `node` if it is a stray entry: one that is only in the configuration of some servers, and
+    /// that at least as many servers lack.
+    #[cfg(feature = "cli")]
+    pub(crate) fn stray_at(&self, node: NodeId, timeout: Duration) -> Option<Address> {
+        let others = self.members().iter().filter(|&&id| id != node);
+        let addresses = Vec::from_iter(others.flat_map(|&id| self.table.addresses(id)));
+        let rosters = self.roster_client(&addresses, timeout).ok()?.fetch_all();
+        let entries = Vec::from_iter(rosters.values().filter_map(|roster| roster.get(node)));
+        let is_stray =
+            2 * entries.len() <= rosters.len() && entries.iter().all(|it| it.version == 0);
+        entries.first().filter(|_| is_stray).map(|it| it.address.clone())
+    }
+
     /// Fails if a node of another cluster than `members` runs at `address`.
     fn check_lineage(
         &self,
