@@ -213,7 +213,7 @@ fn status(cluster: &ClusterArgs) -> anyhow::Result<()> {
 }
 
 fn leader(cluster: &ClusterArgs) -> anyhow::Result<()> {
-    let leader = election(cluster)?.leader().wait().context("no node leads")?;
+    let leader = election(cluster)?.leader().wait().context("cannot find the leader")?;
     say!("{}", told(leader))?;
     Ok(())
 }

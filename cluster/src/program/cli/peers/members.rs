@@ -210,6 +210,11 @@ impl ClusterArgs {
         }
         // The first step has taken effect, so the error must not say that nothing was done.
         let changed = remote.change_roster(&change, self.timeout).map_err(|error| match error {
+            RosterError::Rejected(why) if address.is_some() && why == change.unknown_node() => {
+                RosterError::Unknown(format!(
+                    "the lists of nodes disagree about {node}: correct `--nodes` on the servers and in this command"
+                ))
+            }
             RosterError::Rejected(why) | RosterError::Unavailable(why) if address.is_some() => {
                 let state = format!("{node} was removed but is still listed");
                 RosterError::Unknown(format!("{state} ({why}): run the command again"))
