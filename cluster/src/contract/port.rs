@@ -79,12 +79,14 @@ impl<P: Send> Sink<P> for Sender<Result<P, NoAnswer>> {
 pub struct ReplyTo<P> {
     sink: Option<Arc<dyn Sink<P>>>,
     tag: u64,
+    /// Whether the sender retries on another node after [`NoAnswer::Unreachable`].
+    pub(crate) has_alternative: bool,
 }
 
 impl<P> ReplyTo<P> {
     /// Creates a handle that delivers the outcome to `sink`. The sink identifies the request by `tag`.
     pub fn new(sink: Arc<dyn Sink<P>>, tag: u64) -> Self {
-        Self { sink: Some(sink), tag }
+        Self { sink: Some(sink), tag, has_alternative: false }
     }
 
     /// Returns the [deadline](Sink::deadline) of the sink.
@@ -110,7 +112,11 @@ impl<P> ReplyTo<P> {
         mut self,
         adapt: impl FnOnce(Arc<dyn Sink<P>>) -> Arc<dyn Sink<Q>>,
     ) -> ReplyTo<Q> {
-        ReplyTo { sink: self.sink.take().map(adapt), tag: self.tag }
+        ReplyTo {
+            sink: self.sink.take().map(adapt),
+            tag: self.tag,
+            has_alternative: self.has_alternative,
+        }
     }
 
     fn tell(&mut self, outcome: Result<P, NoAnswer>) {

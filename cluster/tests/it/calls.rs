@@ -35,8 +35,6 @@ struct Wings {
     members: [NodeId; 3],
     /// The node that is known to be unreachable, if any.
     gone: Option<NodeId>,
-    /// The node whose first connection is still being opened, if any.
-    connecting: Option<NodeId>,
     asked: Sender<Asked>,
 }
 
@@ -54,7 +52,7 @@ impl Port<Scribe> for Wings {
     }
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
-        [self.gone, self.connecting].contains(&Some(node)).then(|| "it is gone".to_owned())
+        (self.gone == Some(node)).then(|| "it is gone".to_owned())
     }
 }
 
@@ -64,13 +62,9 @@ impl Stage {
     }
 
     fn without(gone: Option<NodeId>) -> Self {
-        Self::with_obstacles(gone, None)
-    }
-
-    fn with_obstacles(gone: Option<NodeId>, connecting: Option<NodeId>) -> Self {
         let (sender, asked) = channel();
-        let port = Wings { members: [n(1), n(2), n(3)], gone, connecting, asked: sender };
-        Self { caller: Caller::over(Arc::new(port)), asked }
+        let members = [n(1), n(2), n(3)];
+        Self { caller: Caller::over(Arc::new(Wings { members, gone, asked: sender })), asked }
     }
 
     /// Waits for the next request, and asserts that it was sent to `node`.
@@ -494,16 +488,6 @@ fn long_running_request_is_sent_once_per_node_and_accepts_a_late_reply() {
         assert_eq!(deadline, Some(last.begun + LONG));
         stage.nothing_asked();
     }
-}
-
-#[test]
-fn call_skips_a_node_that_has_not_connected_after_one_timeout() {
-    let stage = Stage::with_obstacles(None, Some(n(2)));
-    let call = stage.find(LONG);
-    let _silent = stage.next(1);
-    [3, 1].into_iter().for_each(|node| elsewhere(stage.next(node), None));
-    stage.next(3).complete(Ok(Answer::Done));
-    assert_eq!(call.wait().outcome, Ok(Answer::Done));
 }
 
 #[test]

@@ -121,3 +121,22 @@ fn call_error_includes_the_connection_error() {
     assert!(why(2).contains(&format!("; n2: at {gone}: Connection refused")), "{}", why(2));
     assert!(why(9).ends_with("; n9: no such node, expected one of n1, n2"), "{}", why(9));
 }
+
+#[test]
+fn only_a_call_to_a_given_node_waits_for_a_handshake_while_another_node_is_connected() {
+    let (listeners, nodes) = doors(3);
+    let limits = Limits { greeting_timeout: 2 * LONG, ..Limits::default() };
+    let port = Remote::<Scribe>::builder(orders(), nodes).limits(limits).connect().unwrap();
+    let caller = Caller::over(port).starting_at(n(1));
+    let routed = caller.ask(Ask::Lead, LONG);
+    let direct = caller.call(n(1), Ask::Lead, LONG);
+    for (call, listener) in [(routed, &listeners[2]), (direct, &listeners[0])] {
+        let (mut stream, _) = listener.accept().unwrap();
+        stream.set_read_timeout(Some(LONG)).unwrap();
+        assert_eq!(next_frame(&mut stream).map(|it| it.0), Some(HELLO));
+        stream.write_all(&welcome()).unwrap();
+        assert_eq!(next_frame(&mut stream).map(|it| it.0), Some(REQUEST));
+        stream.write_all(&frame(PROTOCOL, RESPONSE, &[1, 0, 0])).unwrap();
+        assert_eq!(call.wait(), Ok(Answer::Done));
+    }
+}

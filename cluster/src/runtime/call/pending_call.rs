@@ -1,6 +1,5 @@
 //! The retry loop of a call, which tries nodes in turn until a response arrives or the deadline passes.
 
-use std::borrow::Cow;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Wake, Waker};
 use std::time::{Duration, Instant};
@@ -114,7 +113,9 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             Next::Nothing => {}
             Next::Send(node, request, attempt) => {
                 let sink = Arc::clone(self) as Arc<dyn Sink<N::Response>>;
-                self.caller.port().submit(node, request, ReplyTo::new(sink, attempt));
+                let mut reply = ReplyTo::new(sink, attempt);
+                reply.has_alternative = self.only.is_none();
+                self.caller.port().submit(node, request, reply);
             }
             Next::Run(run) => run(),
             Next::Wake(listener) => listener.wake(),
@@ -135,20 +136,6 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
     /// Returns the nodes that may serve the request.
     fn members(&self) -> &[NodeId] {
         self.only.as_ref().map_or_else(|| self.caller.members(), std::slice::from_ref)
-    }
-
-    /// Returns the nodes from which the call chooses its next attempt.
-    ///
-    /// A request waits for the first connection to its node, so each machine that is off would cost a new client one
-    /// timeout. After the first timeout, the call therefore prefers the nodes that have connected.
-    fn candidates(&self, state: &State<N, O>) -> Cow<'_, [NodeId]> {
-        let members = self.members();
-        if state.silent == 0 {
-            return members.into();
-        }
-        let is_connected = |node: &NodeId| self.caller.port().obstacle(*node).is_none();
-        let connected = Vec::from_iter(members.iter().copied().filter(is_connected));
-        if connected.is_empty() { members.into() } else { connected.into() }
     }
 
     /// Sends the request if the operation is ready.
@@ -279,7 +266,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             }
         }
         let hint = hint.filter(|_| self.only.is_none());
-        match state.retry.turned_away(&self.candidates(state), hint, now) {
+        match state.retry.turned_away(self.members(), hint, now) {
             None => self.fail(state),
             Some(at) if at <= now => self.ask(state, now),
             Some(until) => {
@@ -304,7 +291,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
                     state.running.push((state.retry.node(), state.current));
                 }
                 state.doubtful |= state.operation.has_effect();
-                state.retry.pass_over(&self.candidates(state));
+                state.retry.pass_over(self.members());
                 self.ask(state, now)
             }
             Stage::Asked | Stage::Resting { .. } => self.set_alarm(state, Next::Nothing),

@@ -37,8 +37,8 @@ impl Port<ServiceNode> for ServicePort {
 
     fn submit(&self, node: NodeId, request: ServiceRequest, reply: ReplyTo<ServiceResponse>) {
         let outdated = Arc::clone(&self.outdated);
-        let sink = Forward { node, outdated, reply: Mutex::new(Some(reply)) };
-        self.remote.submit(node, request, ReplyTo::new(Arc::new(sink), 0));
+        let reply = reply.through(|sink| Arc::new(Forward { node, outdated, sink }));
+        self.remote.submit(node, request, reply);
     }
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
@@ -56,18 +56,17 @@ impl Port<ServiceNode> for ServicePort {
 struct Forward {
     node: NodeId,
     outdated: Arc<Mutex<BTreeSet<NodeId>>>,
-    reply: Mutex<Option<ReplyTo<ServiceResponse>>>,
+    sink: Arc<dyn Sink<ServiceResponse>>,
 }
 
 impl Sink<ServiceResponse> for Forward {
-    fn complete(self: Arc<Self>, _tag: u64, mut outcome: Result<ServiceResponse, NoAnswer>) {
+    fn complete(self: Arc<Self>, tag: u64, mut outcome: Result<ServiceResponse, NoAnswer>) {
         if matches!(outcome, Err(NoAnswer::TooLong(TooLong::UNREADABLE_REQUEST))) {
             lock(&self.outdated).insert(self.node);
             outcome = Err(NoAnswer::Unreachable);
         } else {
             lock(&self.outdated).remove(&self.node);
         }
-        let Some(reply) = lock(&self.reply).take() else { return };
-        reply.complete(outcome);
+        Arc::clone(&self.sink).complete(tag, outcome);
     }
 }

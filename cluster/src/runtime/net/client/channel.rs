@@ -38,8 +38,9 @@ pub(crate) struct Channel<N: NetNode> {
 }
 
 enum State<N: NetNode> {
-    /// The first connection attempt is in progress. Requests are queued until it ends.
-    First(Vec<(N::Request, ReplyTo<N::Response>)>),
+    /// The first connection attempt is in progress. Requests are queued until it ends, unless the channel is
+    /// [bypassed](Channel::bypass).
+    First { queue: Vec<(N::Request, ReplyTo<N::Response>)>, is_bypassed: bool },
     /// Disconnected for the given reason. `is_refusal` is `true` for a [permanent](Reason::is_lasting) refusal.
     Shut { because: String, is_refusal: bool },
     Open {
@@ -60,7 +61,7 @@ impl<N: NetNode> Channel<N> {
         on_roster: impl Fn(&Roster) + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (sends_roster, on_roster) = (AtomicBool::new(false), Box::new(on_roster));
-        let state = Mutex::new(State::First(Vec::new()));
+        let state = Mutex::new(State::First { queue: Vec::new(), is_bypassed: false });
         Arc::new(Self { here, disk, sends_roster, on_roster, state, net: Arc::clone(net) })
     }
 
@@ -68,7 +69,7 @@ impl<N: NetNode> Channel<N> {
     pub(crate) fn obstacle(&self, address: &Address) -> Option<String> {
         match &*lock(&self.state) {
             // The first attempt has not failed yet, but a node would normally have replied by this time.
-            State::First(_) => Some(format!("at {address}: {UNGREETED}")),
+            State::First { .. } => Some(format!("at {address}: {UNGREETED}")),
             State::Shut { because, .. } => Some(because.clone()),
             State::Open { .. } => None,
         }
@@ -78,9 +79,26 @@ impl<N: NetNode> Channel<N> {
         matches!(&*lock(&self.state), State::Shut { is_refusal: true, .. })
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(&*lock(&self.state), State::Open { .. })
+    }
+
+    /// Rejects the queued and future requests that another node can serve, until the first connection attempt ends.
+    /// These requests were never sent, so even a write can be retried.
+    pub(crate) fn bypass(&self) {
+        let mut state = lock(&self.state);
+        let State::First { queue, is_bypassed } = &mut *state else { return };
+        *is_bypassed = true;
+        let rejected = Vec::from_iter(queue.extract_if(.., |(_, reply)| reply.has_alternative));
+        drop(state);
+        for (_, reply) in rejected {
+            reply.complete(Err(NoAnswer::Unreachable));
+        }
+    }
+
     pub(crate) fn may_send_roster(&self) -> bool {
         match &*lock(&self.state) {
-            State::First(_) => true,
+            State::First { .. } => true,
             State::Shut { .. } => false,
             State::Open { .. } => self.sends_roster.load(Ordering::Relaxed),
         }
@@ -89,11 +107,14 @@ impl<N: NetNode> Channel<N> {
     pub(crate) fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
         let requests_max = self.net.limits.requests_max;
         let refused = match &mut *lock(&self.state) {
-            State::First(queue) if queue.len() < requests_max => {
+            State::First { is_bypassed: true, .. } if reply.has_alternative => {
+                Some((reply, NoAnswer::Unreachable))
+            }
+            State::First { queue, .. } if queue.len() < requests_max => {
                 queue.push((request, reply));
                 None
             }
-            State::First(_) | State::Shut { .. } => Some((reply, NoAnswer::Unreachable)),
+            State::First { .. } | State::Shut { .. } => Some((reply, NoAnswer::Unreachable)),
             State::Open { under_way, .. } if under_way.len() >= requests_max => {
                 Some((reply, NoAnswer::Unreachable))
             }
@@ -184,7 +205,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
         {
             let mut state = lock(&self.state);
             let queue = match &mut *state {
-                State::First(queue) => std::mem::take(queue),
+                State::First { queue, .. } => std::mem::take(queue),
                 State::Shut { .. } => Vec::new(),
                 State::Open { .. } => return,
             };
@@ -234,7 +255,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
         };
         let reply = match &mut *lock(&self.state) {
             State::Open { under_way, .. } => under_way.remove(&tag),
-            State::First(_) | State::Shut { .. } => None,
+            State::First { .. } | State::Shut { .. } => None,
         };
         // Ignore a response whose tag is not pending, such as a duplicate.
         if let Some(reply) = reply {
@@ -251,7 +272,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
         let shut = State::Shut { because: format!("at {at}: {broken}"), is_refusal };
         let before = std::mem::replace(&mut *lock(&self.state), shut);
         match before {
-            State::First(queue) => {
+            State::First { queue, .. } => {
                 for (_, reply) in queue {
                     reply.complete(Err(NoAnswer::Unreachable));
                 }

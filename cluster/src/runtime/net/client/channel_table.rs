@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use platform::net::Event;
 
@@ -16,6 +16,9 @@ use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{Handler, LoopContext, LoopWaker};
 use crate::net::versions::Versions;
 use crate::{Members, NodeId};
+
+/// The time after which calls stop waiting for the first connection to a node, if another node is connected.
+const BYPASS_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) struct ChannelTable<N: NetNode> {
     versions: Versions<Channels<N>>,
@@ -119,11 +122,13 @@ pub(crate) struct ClientHandler<N: NetNode> {
     connectors: Connectors,
     /// The version of the table that the connectors follow.
     version: usize,
+    /// The time for bypassing the nodes of that version that have not connected, or `None` once that is done.
+    bypass_at: Option<Instant>,
 }
 
 impl<N: NetNode> ClientHandler<N> {
     pub(crate) fn new(table: Arc<ChannelTable<N>>) -> Self {
-        Self { connectors: Connectors::new(&table.net), table, version: 0 }
+        Self { connectors: Connectors::new(&table.net), table, version: 0, bypass_at: None }
     }
 
     fn follow_table(&mut self) {
@@ -135,7 +140,21 @@ impl<N: NetNode> ClientHandler<N> {
                 (id, Target { line: channel.clone(), addresses: table.addresses(id) })
             };
             self.connectors.retarget(remote.map(target).collect());
+            self.bypass_at = Some(platform::now() + BYPASS_AFTER);
         }
+    }
+
+    /// Keeps calls from waiting for a node that hangs or is switched off. Returns the time for the next check.
+    fn bypass_slow_nodes(&mut self, now: Instant) -> Option<Instant> {
+        if self.bypass_at? > now {
+            return self.bypass_at;
+        }
+        let channels = &self.table.latest().channels;
+        if channels.iter().any(|channel| channel.is_open()) {
+            self.bypass_at = None;
+            channels.iter().for_each(|channel| channel.bypass());
+        }
+        None
     }
 }
 
@@ -146,7 +165,7 @@ impl<N: NetNode> Handler for ClientHandler<N> {
 
     fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
         self.follow_table();
-        self.connectors.on_tick(cx)
+        self.connectors.on_tick(cx).into_iter().chain(self.bypass_slow_nodes(cx.now)).min()
     }
 
     fn close(&mut self) {
