@@ -23,7 +23,7 @@
 
 use std::sync::Arc;
 
-use cluster::{NodeId, Now, RequestId};
+use cluster::{NodeId, Now, RequestId, Timestamp};
 
 use crate::membership::catch_up::{CatchUp, CatchUpState, Joining, Leaving, Ongoing};
 use crate::membership::configuration::Configuration;
@@ -191,36 +191,57 @@ impl<S: StateMachine> Raft<S> {
         };
         match catch_up.look(now, (&leadership.followers, &leadership.heard), last, timeouts) {
             CatchUpState::Behind => leadership.change = Some(Ongoing::CatchUp(catch_up)),
-            CatchUpState::Ready => {
-                let CatchUp { request, next, .. } = catch_up;
-                let next = next.named(|node| match self.members.index_of(node) {
-                    Some(place) => self.identities.peers[place].disk,
-                    None => DiskId::UNNAMED,
-                });
-                if !self.would_be_heard(now, &next) {
-                    return self.give_up_change(request);
-                }
-                let (under_way, answered) = match next.is_joint() {
-                    true => (Some(Ongoing::Joint(request)), None),
-                    false => (None, request),
-                };
-                if let RoleState::Leader(leadership) = &mut self.role {
-                    leadership.change = under_way;
-                }
-                self.append_configuration(now, answered, next);
-            }
+            CatchUpState::Ready => self.append_if_viable(now, catch_up),
             CatchUpState::Hopeless => self.give_up_change(catch_up.request),
         }
     }
 
-    /// Returns `true` if the leader is in contact with a majority of `next`. Otherwise the leader would have to step
-    /// down after the change, and no node could undo the change.
-    fn would_be_heard(&self, now: Now, next: &Configuration) -> bool {
-        let RoleState::Leader(leadership) = &self.role else { return false };
+    /// Appends the configuration of `catch_up` once the leader is in contact with its majority. Otherwise the leader
+    /// would have to step down after the change, and no node could undo the change.
+    fn append_if_viable(&mut self, now: Now, catch_up: CatchUp) {
+        let next = catch_up.next.clone().named(|node| match self.members.index_of(node) {
+            Some(place) => self.identities.peers[place].disk,
+            None => DiskId::UNNAMED,
+        });
+        let (state, request) = (self.majority_state(now, &next, catch_up.since), catch_up.request);
+        let RoleState::Leader(leadership) = &mut self.role else { return };
+        match state {
+            CatchUpState::Behind => leadership.change = Some(Ongoing::CatchUp(catch_up)),
+            CatchUpState::Ready if next.is_joint() => {
+                leadership.change = Some(Ongoing::Joint(request));
+                self.append_configuration(now, None, next);
+            }
+            CatchUpState::Ready => self.append_configuration(now, request, next),
+            CatchUpState::Hopeless => self.give_up_change(request),
+        }
+    }
+
+    /// Evaluates the leader's contact with a majority of `next`, for a change that has waited from `since`.
+    fn majority_state(&self, now: Now, next: &Configuration, since: Timestamp) -> CatchUpState {
+        let RoleState::Leader(leadership) = &self.role else { return CatchUpState::Hopeless };
+        if !self.config.check_quorum {
+            return CatchUpState::Ready;
+        }
         let (next, planted) = (Arc::new(next.clone()), self.config.planted);
-        let effective = EffectiveConfiguration::new(LogIndex::ZERO, next, &self.members, planted);
-        let heard = leadership.quorum_heard(&effective, &self.identities.peers, self.place, now);
-        !self.config.check_quorum || now.monotonic.since(heard) < self.config.quorum_timeout()
+        let next = EffectiveConfiguration::new(LogIndex::ZERO, next, &self.members, planted);
+        let heard = leadership.quorum_heard(&next, &self.identities.peers, self.place, now);
+        if now.monotonic.since(heard) >= self.config.quorum_timeout() {
+            return CatchUpState::Hopeless;
+        }
+        // An election counts as contact with every node, even a dead one, so acknowledgements are required too.
+        let has_acknowledged = |place: usize| {
+            place == self.place || leadership.followers[place].matched > LogIndex::ZERO
+        };
+        if next.reached(&mut Vec::new(), &self.identities.peers, has_acknowledged)
+            || planted.is(Mutant::ChangesBeforeNoop)
+            || planted.is(Mutant::AddsWithoutCatchUp)
+        {
+            CatchUpState::Ready
+        } else if now.monotonic.since(since) < self.config.election_timeout_min() {
+            CatchUpState::Behind
+        } else {
+            CatchUpState::Hopeless
+        }
     }
 
     /// Fails a change for which no entry has been appended.

@@ -227,6 +227,22 @@ fn change_is_rejected_if_the_new_majority_is_unreachable() {
     cluster.assert_change_refused(1, Change::Remove(n(33)), Error::NoSuchMember);
 }
 
+#[test]
+fn new_leader_relies_only_on_voters_that_have_acknowledged_it() {
+    let mut cluster = ManualCluster::new(3, plain().with_check_quorum(true));
+    cluster.elect(1, &[3]);
+    cluster.assert_commits(1, 10, &[1, 3]);
+    let request = cluster.change(1, Change::Remove(n(3)));
+    cluster.assert_pending(request);
+    cluster.beat(1, &[3], 160 * MILLI);
+    cluster.assert_failed(request, Error::NotCaughtUp);
+    cluster.assert_configuration(&[1, 3], "voters=(1 2 3)");
+
+    let request = cluster.change(1, Change::Remove(n(3)));
+    cluster.beat(1, &[2, 3], 100 * MILLI);
+    cluster.assert_changed(request, "voters=(1 2)");
+}
+
 /// The learner has the whole log, but its earlier acknowledgements do not prove that it is still running.
 #[test]
 fn unreachable_learner_is_not_promoted() {
