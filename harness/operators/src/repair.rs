@@ -128,12 +128,18 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
         // The node has stored a mistyped address. The next round removes the option again.
         return site.start(host, &format!("{line} --listen 0.0.0.0:{port}"));
     }
-    let line = if must_empty || line.is_empty() { site.joining_line(id, host) } else { line };
+    // An empty node needs enough of the current members in each `--datacentre`.
+    let is_outdated = advises("correct the options") && advises("the nodes of");
+    let line = if must_empty || is_outdated || line.is_empty() {
+        site.joining_line(id, host)
+    } else {
+        line
+    };
     if must_empty {
         site.stop(host);
         site.empty(host);
     }
-    if must_empty || !is_right {
+    if must_empty || is_outdated || !is_right {
         site.start(host, &line);
         site.host(host, |it| it.right_line = line);
     }
