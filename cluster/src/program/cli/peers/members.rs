@@ -62,10 +62,11 @@ impl MembersArgs {
         add: impl FnOnce(NodeId) -> Result<(), E>,
         remove: impl FnOnce(NodeId) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut remove = Some(remove);
-        self.execute::<N, E>(add, |node, is_listed| {
-            remove.take().filter(|_| is_listed).map_or(Ok(()), |it| it(node))
-        })
+        match self.command {
+            #[expect(deprecated, reason = "this method is deprecated too")]
+            MemberCommand::Forget { node } => self.cluster.forget::<N, E>(node, remove),
+            _ => self.execute::<N, E>(add, |_, _| Ok(())),
+        }
     }
 
     /// Runs the command. The protocol's step `add` runs after a node is listed. `remove` runs before and after a node
@@ -178,10 +179,13 @@ impl ClusterArgs {
         node: NodeId,
         remove: impl FnOnce(NodeId) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut remove = Some(remove);
-        self.remove_member::<N, E>(node, |node, is_listed| {
-            remove.take().filter(|_| is_listed).map_or(Ok(()), |it| it(node))
-        })
+        // `remove` runs only once, so its error is final even for a stray entry.
+        let remote = self.connect::<N>()?;
+        remote.nodes(self.timeout);
+        if remote.forgotten_at(node).is_none() {
+            remove(node)?;
+        }
+        self.remove_member::<N, E>(node, |_, _| Ok(()))
     }
 
     /// Removes `node` from the protocol and from the roster.
@@ -201,21 +205,21 @@ impl ClusterArgs {
         mut remove: impl FnMut(NodeId, bool) -> Result<(), E>,
     ) -> Result<(), E> {
         let (remote, change) = (self.connect::<N>()?, RosterChange::Forget(node));
-        let mut address =
-            remote.nodes(self.timeout).into_iter().find(|it| it.0 == node).map(|it| it.1);
+        let mut stray = None;
+        let address = remote.nodes(self.timeout).into_iter().find(|it| it.0 == node).map(|it| it.1);
         if remote.forgotten_at(node).is_none()
             && let Err(error) = remove(node, true)
         {
-            address = Some(remote.stray_at(node, SURVEY_TIMEOUT.min(self.timeout)).ok_or(error)?);
+            stray = Some(remote.stray_at(node, SURVEY_TIMEOUT.min(self.timeout)).ok_or(error)?);
         }
-        // The first step has taken effect, so the error must not say that nothing was done.
+        // If the first step has taken effect, the error must not say that nothing was done.
         let changed = remote.change_roster(&change, self.timeout).map_err(|error| match error {
             RosterError::Rejected(why) if address.is_some() && why == change.unknown_node() => {
                 RosterError::Unknown(format!(
                     "the lists of nodes disagree about {node}: correct `--nodes` on the servers and in this command"
                 ))
             }
-            RosterError::Rejected(why) | RosterError::Unavailable(why) if address.is_some() => {
+            RosterError::Rejected(why) | RosterError::Unavailable(why) if address.is_some() && stray.is_none() => {
                 let state = format!("{node} was removed but is still listed");
                 RosterError::Unknown(format!("{state} ({why}): run the command again"))
             }
@@ -225,6 +229,7 @@ impl ClusterArgs {
             remove(node, false).inspect_err(|_| {
                 // If this fails too, running the command again completes the removal.
                 let _ = address
+                    .or(stray)
                     .map(|at| remote.change_roster(&RosterChange::Add(node, at), self.timeout));
             })?;
         }
