@@ -7,9 +7,9 @@ use cluster::Rng;
 use platform::thread::sleep;
 
 use crate::failure::Failure;
-use crate::health;
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site, option};
+use crate::{datacentres, health};
 
 const ROUNDS: usize = 8;
 
@@ -65,6 +65,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         put_directories_back(site);
     }
     site.state().hosts.iter_mut().for_each(|host| host.set_aside = None);
+    finish_zone_change(site);
     for round in 0.. {
         let strays = Vec::from_iter(site.hosts(|it| it.is_enabled && !it.is_lost));
         let members = site.members();
@@ -89,6 +90,21 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         sleep(2 * SECOND);
     }
     Ok(())
+}
+
+/// Gives the new zones to the nodes that an interrupted procedure has not reached. `layout` fails until all nodes agree.
+fn finish_zone_change(site: &Site) {
+    let members = site.members();
+    let has_rack = site.state().has_rack;
+    for host in site.hosts(|it| !it.is_lost) {
+        let (old, is_enabled) = site.host(host, |it| (it.right_line.clone(), it.is_enabled));
+        let line = datacentres::with_racks(&old, has_rack);
+        // The repair restarts only the members, but a node that is leaving may still hold data.
+        if line != old && is_enabled && !members.values().any(|it| *it == host) {
+            site.start(host, &line);
+        }
+        site.host(host, |it| it.right_line = line);
+    }
 }
 
 /// Stops the nodes that were moved while they ran, as their logs advise. The repair starts them again.

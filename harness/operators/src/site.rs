@@ -67,7 +67,7 @@ pub(crate) struct State {
     /// The cluster that the operator wants.
     pub(crate) members: BTreeMap<Id, HostId>,
     pub(crate) last_id: Id,
-    /// Whether the first two nodes of each datacentre share a zone.
+    /// Whether nodes 1 and 3 share a zone, and likewise nodes 2 and 4.
     pub(crate) has_rack: bool,
     /// The addresses that a command or a node itself has given for each node.
     pub(crate) announced: BTreeSet<(Id, String)>,

@@ -70,7 +70,7 @@ fn plans_with_rare_combinations_pass() {
         (Program::Bully, &[5021, 9834][..]),
         (Program::Raft, &[6477, 7127, 8211, 9787]),
         (Program::Dlock, &[455, 4805, 9340]),
-        (Program::Quorum, &[2058, 2901, 3587, 3824, 3996, 5744, 9145]),
+        (Program::Quorum, &[2058, 2901, 3587, 3824, 3996, 5744, 5920, 6024, 6259, 9145]),
     ] {
         for &seed in seeds {
             let failure = run(&Plan::draw(program, seed)).failure;
