@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use clap::{Args, FromArgMatches};
+use cluster::cli::MembersArgs;
+use dlock::reentrant::LockNode;
 use testkit::{Fleet, previous_release};
 
 use crate::DLOCK;
@@ -55,16 +58,35 @@ fn machines_join_move_and_leave_while_the_others_run() {
     assert_grants(&fleet, new, &mut token);
 }
 
-#[test]
-fn node_that_only_a_follower_lists_can_be_forgotten() {
+/// Starts three nodes. Only n3, a follower, also lists n4.
+fn fleet_with_stray_entry() -> Fleet {
     let (mut fleet, new) = (Fleet::reserve(), Path::new(DLOCK));
     (1..=3).for_each(|id| fleet.start(new, id, ""));
     await_voters(&fleet, 3);
     fleet.stop(3);
     assert_grants(&fleet, new, &mut 0);
     fleet.start(new, 3, &format!("--nodes {}", fleet.nodes(4)));
+    fleet.run(new, &format!("locks --nodes {}", fleet.address(3)));
+    fleet
+}
+
+#[test]
+fn node_that_only_a_follower_lists_can_be_forgotten() {
+    let (fleet, new) = (fleet_with_stray_entry(), Path::new(DLOCK));
     fleet.run(new, "members --timeout 2s forget 4");
     fleet.until(new, &format!("status --nodes {}", fleet.address(3)), 0, |said| {
         !said.contains("n4")
     });
+}
+
+#[test]
+#[expect(deprecated, reason = "programs written against a release call this method")]
+fn deprecated_forget_returns_the_error_of_its_callback() {
+    let fleet = fleet_with_stray_entry();
+    let line = format!("members --cluster tests --nodes {} forget 4", fleet.nodes(3));
+    let command = MembersArgs::augment_args(clap::Command::new("members"));
+    let matches = command.try_get_matches_from(line.split(' ')).expect("a valid command line");
+    let members = MembersArgs::from_arg_matches(&matches).expect("valid arguments");
+    let result = members.run::<LockNode, _>(|_| Ok(()), |node| anyhow::bail!("{node} is needed"));
+    assert_eq!(result.map_err(|error| error.to_string()), Err("n4 is needed".to_owned()));
 }
