@@ -55,9 +55,7 @@ impl<S: StateMachine> Raft<S> {
         if may_stand && !joint && leadership.transfer.is_none() {
             let known = leadership.beyond.map(|(known, _)| known);
             if known < Some(*term) {
-                leadership.reads.begin_round(now, leases);
-                leadership.beyond = Some((*term, leadership.reads.round));
-                leadership.all_due();
+                leadership.beyond = Some((*term, leadership.probe(now, leases)));
             }
         }
         true

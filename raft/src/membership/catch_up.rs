@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use cluster::{Now, RequestId, Timestamp};
 
-use crate::LogIndex;
 use crate::membership::configuration::Configuration;
 use crate::replication::progress::Progress;
+use crate::{LogIndex, Round};
 
 /// The number of rounds that a node gets to catch up: "such as 10" (§4.2.1 of the thesis).
 const ROUNDS_MAX: u32 = 10;
@@ -37,6 +37,8 @@ pub(crate) struct CatchUp {
     pub(crate) joining: Vec<Joining>,
     /// The node that is being added as a learner.
     pub(crate) learner: Option<Joining>,
+    /// The heartbeat round that began with the request. A voter that acknowledges it was running after the request.
+    pub(crate) probe: Round,
     pub(crate) round: u32,
     /// The last log index at the start of the round.
     pub(crate) goal: LogIndex,
@@ -106,7 +108,7 @@ impl CatchUp {
     /// Hashes everything except timestamps.
     pub(crate) fn fingerprint(&self, into: &mut impl Hasher) {
         (self.request, &self.next, &self.joining, self.learner).hash(into);
-        (self.round, self.goal).hash(into);
+        (self.probe, self.round, self.goal).hash(into);
     }
 
     /// Evaluates the progress of the joining nodes, and starts the next round if needed. `shortest` and `longest` are

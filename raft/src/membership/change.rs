@@ -23,7 +23,7 @@
 
 use std::sync::Arc;
 
-use cluster::{NodeId, Now, RequestId, Timestamp};
+use cluster::{NodeId, Now, RequestId};
 
 use crate::membership::catch_up::{CatchUp, CatchUpState, Joining, Leaving, Ongoing};
 use crate::membership::configuration::Configuration;
@@ -32,7 +32,7 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::replication::leadership::Leadership;
 use crate::request::Completed;
-use crate::{Change, DiskId, Entry, Error, LogIndex, Payload, StateMachine};
+use crate::{Change, DiskId, Entry, Error, LogIndex, Payload, Round, StateMachine};
 
 // Accepting a change.
 impl<S: StateMachine> Raft<S> {
@@ -140,8 +140,13 @@ impl<S: StateMachine> Raft<S> {
         let answered = |place: usize| leadership.followers[place].matched > LogIndex::ZERO;
         let learner = learner.map(|place| Joining { place, answered: answered(place) });
         let (next, round) = (Box::new(next), 1);
-        leadership.change =
-            Some(Ongoing::CatchUp(CatchUp { request, next, joining, learner, round, goal, since }));
+        let probe = if self.config.check_quorum {
+            leadership.probe(now, self.config.lease().is_some())
+        } else {
+            Round::ZERO
+        };
+        let catch_up = CatchUp { request, next, joining, learner, probe, round, goal, since };
+        leadership.change = Some(Ongoing::CatchUp(catch_up));
         leadership.retarget(&everyone);
     }
 
@@ -203,7 +208,7 @@ impl<S: StateMachine> Raft<S> {
             Some(place) => self.identities.peers[place].disk,
             None => DiskId::UNNAMED,
         });
-        let (state, request) = (self.majority_state(now, &next, catch_up.since), catch_up.request);
+        let (state, request) = (self.majority_state(now, &next, catch_up.probe), catch_up.request);
         let RoleState::Leader(leadership) = &mut self.role else { return };
         match state {
             CatchUpState::Behind => leadership.change = Some(Ongoing::CatchUp(catch_up)),
@@ -216,9 +221,9 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Evaluates the leader's contact with a majority of `next`, for a change that has waited from `since`.
-    fn majority_state(&self, now: Now, next: &Configuration, since: Timestamp) -> CatchUpState {
-        let RoleState::Leader(leadership) = &self.role else { return CatchUpState::Hopeless };
+    /// Evaluates the leader's contact with a majority of `next`, which must acknowledge the heartbeat round `probe`.
+    fn majority_state(&mut self, now: Now, next: &Configuration, probe: Round) -> CatchUpState {
+        let RoleState::Leader(leadership) = &mut self.role else { return CatchUpState::Hopeless };
         if !self.config.check_quorum {
             return CatchUpState::Ready;
         }
@@ -226,21 +231,14 @@ impl<S: StateMachine> Raft<S> {
         let next = EffectiveConfiguration::new(LogIndex::ZERO, next, &self.members, planted);
         let heard = leadership.quorum_heard(&next, &self.identities.peers, self.place, now);
         if now.monotonic.since(heard) >= self.config.quorum_timeout() {
-            return CatchUpState::Hopeless;
-        }
-        // An election counts as contact with every node, even a dead one, so acknowledgements are required too.
-        let has_acknowledged = |place: usize| {
-            place == self.place || leadership.followers[place].matched > LogIndex::ZERO
-        };
-        if next.reached(&mut Vec::new(), &self.identities.peers, has_acknowledged)
+            CatchUpState::Hopeless
+        } else if leadership.answered(&next, &self.identities.peers, self.place) >= probe
             || planted.is(Mutant::ChangesBeforeNoop)
             || planted.is(Mutant::AddsWithoutCatchUp)
         {
             CatchUpState::Ready
-        } else if now.monotonic.since(since) < self.config.election_timeout_min() {
-            CatchUpState::Behind
         } else {
-            CatchUpState::Hopeless
+            CatchUpState::Behind
         }
     }
 

@@ -120,6 +120,13 @@ impl Leadership {
         effective.reached(&mut self.rounds, peers, answered)
     }
 
+    /// Begins a round, and makes the next flush send it to every follower.
+    pub(crate) fn probe(&mut self, now: Now, leases: bool) -> Round {
+        self.reads.begin_round(now, leases);
+        self.all_due();
+        self.reads.round
+    }
+
     /// Makes the next flush send a message to every follower.
     pub(crate) fn all_due(&mut self) {
         for follower in &mut self.followers {

@@ -234,13 +234,27 @@ fn new_leader_relies_only_on_voters_that_have_acknowledged_it() {
     cluster.assert_commits(1, 10, &[1, 3]);
     let request = cluster.change(1, Change::Remove(n(3)));
     cluster.assert_pending(request);
-    cluster.beat(1, &[3], 160 * MILLI);
+    cluster.beat(1, &[3], 310 * MILLI);
     cluster.assert_failed(request, Error::NotCaughtUp);
     cluster.assert_configuration(&[1, 3], "voters=(1 2 3)");
 
+    cluster.beat(1, &[2, 3], 100 * MILLI);
     let request = cluster.change(1, Change::Remove(n(3)));
     cluster.beat(1, &[2, 3], 100 * MILLI);
     cluster.assert_changed(request, "voters=(1 2)");
+}
+
+#[test]
+fn change_is_rejected_if_it_needs_a_voter_that_has_just_failed() {
+    for change in [Change::Remove(n(3)), Change::Demote(n(3)), voters(&[1, 2])] {
+        let mut cluster = ManualCluster::led(3, plain().with_check_quorum(true));
+        cluster.assert_commits(1, 10, &[1, 2, 3]);
+        let request = cluster.change(1, change);
+        cluster.beat(1, &[3], 310 * MILLI);
+        cluster.assert_failed(request, Error::NotCaughtUp);
+        cluster.assert_configuration(&[1, 3], "voters=(1 2 3)");
+        cluster.assert_commits(1, 11, &[1, 3]);
+    }
 }
 
 /// The learner has the whole log, but its earlier acknowledgements do not prove that it is still running.
