@@ -57,7 +57,7 @@ pub(super) const SCENARIOS: &[(&str, &str, &str)] = &[
     ("raft", "ChangesBeforeNoop", "membership-swarm"),
     ("raft", "ChangesTwiceAtOnce", "membership-swarm"),
     ("raft", "StaysJoint", "membership-partition"),
-    ("raft", "KeepsTruncatedConfiguration", "membership-partition"),
+    ("raft", "KeepsTruncatedConfiguration", "membership-timed"),
     ("raft", "ForgetsConfiguration", "membership-change"),
     ("raft", "CheckpointForgetsVote", "steady"),
     ("raft", "CheckpointForgetsTail", "steady"),
