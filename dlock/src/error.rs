@@ -96,10 +96,11 @@ pub enum Error {
     NotReadmitted,
     /// The node could not be removed. Nothing was done.
     ///
-    /// Either the node does not exist, or too few of the remaining nodes are reachable to form a majority. The request
+    /// The node does not exist, or it is the last voter, or no majority of the remaining nodes is reachable. The request
     /// also fails, and can be retried, while another membership change is in progress or the leader is newly elected.
     #[error(
-        "the node is unknown, too few other nodes are reachable, or another change is in progress; nothing was done"
+        "the node is unknown or the last voter, too few other nodes are reachable, \
+         or another change is in progress; nothing was done"
     )]
     NotRemoved,
 }

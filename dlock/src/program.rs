@@ -68,7 +68,7 @@ enum Command {
     Members(MembersArgs),
     /// Make a node a voter, if it is new or its disk was replaced or wiped
     Readmit(client_commands::Member),
-    /// Remove a node from the voters, so that it can be shut down permanently
+    /// Remove a node from the voters, but keep it listed as a spare. To retire a machine, use `members forget`
     Remove(client_commands::Member),
     /// Rebuild the cluster offline from the surviving nodes after a majority is permanently lost
     Recover(RecoverArgs),

@@ -62,6 +62,9 @@ impl Status {
                             .into_iter()
                             .find(|it| !listed.contains(it));
                     }
+                    if status.configuration.contains(id) && !status.configuration.votes(id) {
+                        row[6].push_str(", learner");
+                    }
                     if status.kind == Kind::Witness {
                         row[6].push_str(", witness");
                     }
@@ -222,6 +225,38 @@ impl Members {
     }
 
     fn commit(&self, change: Change) -> anyhow::Result<Arc<Configuration>> {
-        Ok(client(&self.whom)?.change(change).wait()?)
+        client(&self.whom)?.change(change.clone()).wait().map_err(|error| {
+            match explain(&change, &error) {
+                Some(explanation) => anyhow::Error::new(error).context(explanation),
+                None => error.into(),
+            }
+        })
     }
+}
+
+/// Names the node and the remedy for a refusal of `change`. The leader's errors contain neither.
+fn explain(change: &Change, error: &CallError) -> Option<String> {
+    use CallError::{NoSuchMember, NotCaughtUp, UnfitMember};
+    Some(match (change, error) {
+        (Change::Promote(node), NoSuchMember) => {
+            format!("{node} is not a learner (use `members add`)")
+        }
+        (Change::AddLearner(node), UnfitMember) => {
+            format!("{node} is a voter (use `members demote`)")
+        }
+        (Change::Replace { old, new }, UnfitMember) => {
+            format!("{old} must be a voter other than {new}")
+        }
+        (Change::Renew(node), UnfitMember) => format!("{node} is not a voter (use `members add`)"),
+        (
+            Change::AddVoter(node)
+            | Change::AddWitness(node)
+            | Change::Promote(node)
+            | Change::Renew(node)
+            | Change::Replace { new: node, .. },
+            NotCaughtUp,
+        ) => format!("{node} and a majority of the voters must respond (see `status`)"),
+        (_, NotCaughtUp) => "start or remove the stopped voters first (see `status`)".to_owned(),
+        _ => return None,
+    })
 }

@@ -34,9 +34,14 @@ fn refused(nodes: &Nodes, wish: &[&str], why: &str) {
 fn every_membership_change_succeeds_while_the_cluster_serves() {
     let mut nodes = Nodes::start_each(4, |_| vec!["--voters".into(), "1,2,3".into()]);
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
-    refused(&nodes, &["promote", "4"], "no such member");
+    refused(&nodes, &["promote", "4"], "(use `members add`): there is no such member");
+    refused(&nodes, &["add-learner", "2"], "n2 is a voter (use `members demote`)");
+    refused(&nodes, &["replace", "9", "4"], "n9 must be a voter");
     granted(&nodes, &["add-learner", "4"], "voters=(1 2 3) learners=(4)");
     answers(nodes.fronts[3], &["GET", "sky"], "blue");
+    eventually("`status` shows no learner", || {
+        (nodes.ask(&["status"]).1.matches("guest, learner").count() == 1).then_some(())
+    });
     granted(&nodes, &["promote", "4"], "voters=(1 2 3 4)");
     granted(&nodes, &["demote", "4"], "voters=(1 2 3) learners=(4)");
     granted(&nodes, &["remove", "4"], "voters=(1 2 3)");

@@ -76,7 +76,8 @@ impl Keeper {
         }
         if !self.reaches_majority(change, links) {
             return Err(ChangeReply::NotYet(format!(
-                "{here} reaches no majority of the nodes other than {node}"
+                "{here} reaches no majority of the nodes other than {node}, and spares count: \
+                 start the stopped nodes, or forget them first"
             )));
         }
         let next = change.apply(&self.stored).map_err(ChangeReply::Rejected)?;
