@@ -277,6 +277,12 @@ impl<S: StateMachine> Raft<S> {
         if changed && !self.config.planted.is(Mutant::KeepsProgressOfAnotherDisk) {
             self.forget_promises(place);
         }
+        if known.disk == by.disk
+            && known.life != by.life
+            && let RoleState::Leader(leadership) = &mut self.role
+        {
+            leadership.followers[place].has_restarted = true;
+        }
         true
     }
 

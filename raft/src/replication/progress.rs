@@ -22,9 +22,11 @@ const RESTORES_BYTE_IN: u64 = 32;
 /// Invariant: `matched < next`.
 #[derive(Debug, Clone, Hash)]
 pub(crate) struct Progress {
-    /// The index up to which the follower's log is durable and matches the leader's log. It never decreases, because
-    /// the whole progress is [reset](Progress::unknown) if the follower's disk changes.
+    /// The index up to which the follower's log is durable and matches the leader's log. It decreases only if the
+    /// follower's disk [changes](Progress::unknown) or [has lost entries](Progress::refused).
     pub(crate) matched: LogIndex,
+    /// Whether the follower has restarted since it last acknowledged `matched`.
+    pub(crate) has_restarted: bool,
     pub(crate) next: LogIndex,
     pub(crate) state: ProgressState,
     /// The latest read round that the follower has acknowledged.
@@ -67,6 +69,7 @@ impl Progress {
     pub(crate) fn unknown(last: LogIndex, kind: Kind) -> Self {
         Self {
             matched: LogIndex::ZERO,
+            has_restarted: false,
             next: last.next(),
             state: ProgressState::Probe { asked: None },
             round: Round::ZERO,
@@ -81,6 +84,7 @@ impl Progress {
 
     /// Records that the follower's log matches up to `index`. A stale acknowledgement never lowers `matched`.
     pub(crate) fn matched(&mut self, index: LogIndex) {
+        self.has_restarted &= index < self.matched;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched.next());
         match &mut self.state {
@@ -104,8 +108,12 @@ impl Progress {
 
     /// Records that the follower lacks the leader's entry at `prev`, and that the logs may match up to `agree`.
     ///
-    /// Changes nothing if the rejection is stale or contradicts an earlier acknowledgement.
+    /// Changes nothing if the rejection is stale. The rejection of an acknowledged entry is stale, unless the follower
+    /// has restarted since the acknowledgement. The follower then runs on a copy of its disk that lacks the entry.
     pub(crate) fn refused(&mut self, prev: LogIndex, agree: LogIndex) {
+        if self.has_restarted && prev <= self.matched {
+            self.matched = LogIndex::ZERO;
+        }
         let current = match &self.state {
             ProgressState::Probe { .. } => prev == self.next.prev(),
             ProgressState::Replicate { .. } => true,

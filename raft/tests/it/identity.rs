@@ -1,7 +1,7 @@
 //! Tests of disk identity. A member is identified by its node id and its disk, so a node that returns with a different
 //! disk or an old copy does not count towards a quorum.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Fault};
 use raft::{Change, Config, DiskId, Error, Group, MemberStatus, Message, Position, Reply};
@@ -293,6 +293,21 @@ pub(crate) fn old_disk_copy_is_ignored(config: Config<Journal>) {
     cluster.deliver_next(2, 3);
     cluster.assert_safe();
     assert_eq!(cluster.gauge(3, "impostors ignored"), 1);
+}
+
+/// The copy is from the node's latest boot, so the boot count does not reveal it.
+#[test]
+fn follower_catches_up_after_restarting_on_a_copy_that_lacks_acknowledged_entries() {
+    let mut cluster = founded(3, plain());
+    cluster.elect(1, &[2, 3]);
+    cluster.assert_commits(1, 10, &[1, 2, 3]);
+    let copy = cluster.records(2).to_vec();
+    cluster.assert_commits(1, 11, &[1, 2, 3]);
+    cluster.replace_disk(2, copy);
+    assert!(cluster.node(2).last_index() < cluster.node(1).last_index());
+    cluster.beat(1, &[2, 3], Duration::from_millis(100));
+    assert_eq!(cluster.node(2).last_index(), cluster.node(1).last_index());
+    cluster.assert_commits(1, 12, &[1, 2]);
 }
 
 #[test]
