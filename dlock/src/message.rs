@@ -108,7 +108,7 @@ pub enum Request {
         /// The node to readmit or add.
         node: NodeId,
     },
-    /// Removes a node from the voters, so that it can be shut down permanently. No lock changes.
+    /// Removes a node from the voters, which makes it a spare. No lock changes.
     ///
     /// The node stays in the member list that the nodes are started with.
     Remove {

@@ -55,7 +55,7 @@ impl<S: StateMachine> Raft<S> {
         if may_stand && !joint && leadership.transfer.is_none() {
             let known = leadership.beyond.map(|(known, _)| known);
             if known < Some(*term) {
-                leadership.beyond = Some((*term, leadership.probe(now, leases)));
+                leadership.beyond = Some((*term, leadership.broadcast_round(now, leases)));
             }
         }
         true

@@ -38,7 +38,7 @@ pub(crate) struct CatchUp {
     /// The node that is being added as a learner.
     pub(crate) learner: Option<Joining>,
     /// The heartbeat round that began with the request. A voter that acknowledges it was running after the request.
-    pub(crate) probe: Round,
+    pub(crate) heartbeat: Round,
     pub(crate) round: u32,
     /// The last log index at the start of the round.
     pub(crate) goal: LogIndex,
@@ -108,7 +108,7 @@ impl CatchUp {
     /// Hashes everything except timestamps.
     pub(crate) fn fingerprint(&self, into: &mut impl Hasher) {
         (self.request, &self.next, &self.joining, self.learner).hash(into);
-        (self.probe, self.round, self.goal).hash(into);
+        (self.heartbeat, self.round, self.goal).hash(into);
     }
 
     /// Evaluates the progress of the joining nodes, and starts the next round if needed. `shortest` and `longest` are

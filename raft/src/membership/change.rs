@@ -140,12 +140,12 @@ impl<S: StateMachine> Raft<S> {
         let answered = |place: usize| leadership.followers[place].matched > LogIndex::ZERO;
         let learner = learner.map(|place| Joining { place, answered: answered(place) });
         let (next, round) = (Box::new(next), 1);
-        let probe = if self.config.check_quorum {
-            leadership.probe(now, self.config.lease().is_some())
+        let heartbeat = if self.config.check_quorum {
+            leadership.broadcast_round(now, self.config.lease().is_some())
         } else {
             Round::ZERO
         };
-        let catch_up = CatchUp { request, next, joining, learner, probe, round, goal, since };
+        let catch_up = CatchUp { request, next, joining, learner, heartbeat, round, goal, since };
         leadership.change = Some(Ongoing::CatchUp(catch_up));
         leadership.retarget(&everyone);
     }
@@ -208,7 +208,8 @@ impl<S: StateMachine> Raft<S> {
             Some(place) => self.identities.peers[place].disk,
             None => DiskId::UNNAMED,
         });
-        let (state, request) = (self.majority_state(now, &next, catch_up.probe), catch_up.request);
+        let (state, request) =
+            (self.majority_state(now, &next, catch_up.heartbeat), catch_up.request);
         let RoleState::Leader(leadership) = &mut self.role else { return };
         match state {
             CatchUpState::Behind => leadership.change = Some(Ongoing::CatchUp(catch_up)),
@@ -221,8 +222,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Evaluates the leader's contact with a majority of `next`, which must acknowledge the heartbeat round `probe`.
-    fn majority_state(&mut self, now: Now, next: &Configuration, probe: Round) -> CatchUpState {
+    /// Evaluates the leader's contact with a majority of `next`, which must acknowledge the round `heartbeat`.
+    fn majority_state(&mut self, now: Now, next: &Configuration, heartbeat: Round) -> CatchUpState {
         let RoleState::Leader(leadership) = &mut self.role else { return CatchUpState::Hopeless };
         if !self.config.check_quorum {
             return CatchUpState::Ready;
@@ -232,7 +233,7 @@ impl<S: StateMachine> Raft<S> {
         let heard = leadership.quorum_heard(&next, &self.identities.peers, self.place, now);
         if now.monotonic.since(heard) >= self.config.quorum_timeout() {
             CatchUpState::Hopeless
-        } else if leadership.answered(&next, &self.identities.peers, self.place) >= probe
+        } else if leadership.answered(&next, &self.identities.peers, self.place) >= heartbeat
             || planted.is(Mutant::ChangesBeforeNoop)
             || planted.is(Mutant::AddsWithoutCatchUp)
         {

@@ -121,7 +121,7 @@ impl Leadership {
     }
 
     /// Begins a round, and makes the next flush send it to every follower.
-    pub(crate) fn probe(&mut self, now: Now, leases: bool) -> Round {
+    pub(crate) fn broadcast_round(&mut self, now: Now, leases: bool) -> Round {
         self.reads.begin_round(now, leases);
         self.all_due();
         self.reads.round
