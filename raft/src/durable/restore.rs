@@ -84,7 +84,7 @@ impl<M: DurableMachine> Config<Durable<M>> {
     ) -> Result<(), Error> {
         let open = || Reader::open(&path, super::BACKUP_KIND);
         // A pipe can be read only once.
-        if path.as_ref().is_file() {
+        if platform::fs::metadata(path.as_ref()).is_ok_and(|it| it.len.is_some()) {
             open()?.verify()?;
         }
         let backup = open()?;
