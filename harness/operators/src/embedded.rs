@@ -5,24 +5,30 @@
 
 mod application;
 mod clients;
+mod deployment;
 mod history;
 mod list;
+mod restore;
 mod servers;
+mod settings;
+mod supervisor;
 
 use std::sync::Arc;
 
 use cluster::Rng;
-use machines::{Exit, World};
+use cluster::net::Bug;
+use machines::World;
 
-use self::application::Settings;
 use self::history::History;
+use self::settings::{Kind, Settings};
+use self::supervisor::Supervisor;
 use crate::failure::Failure;
 use crate::report::Report;
-use crate::site::SECOND;
 
-/// Executes the run of `seed`.
-pub fn run(seed: u64) -> Report {
+/// Executes the run of `seed`, with a planted `bug` if there is one.
+pub fn run(seed: u64, bug: Option<Bug>) -> Report {
     Report::of(seed, move |world| {
+        bug.inspect(|bug| world.plant(&format!("{bug:?}")));
         let history = Arc::new(History::new(world));
         let ended = supervise(world, &history, Rng::from_seed(seed));
         let report = history.report();
@@ -31,30 +37,23 @@ pub fn run(seed: u64) -> Report {
 }
 
 fn supervise(world: &World, history: &Arc<History>, mut rng: Rng) -> Result<(), Failure> {
-    let (machine, settings) = (world.add_machine(), Settings::draw(&mut rng));
-    history.note(format_args!("{settings:?}"));
+    let settings = Settings::draw(&mut rng);
+    let supervisor = Supervisor::new(world.add_machine(), settings, Arc::clone(history));
+    if settings.kind == Kind::RestoredServers {
+        supervisor.complete(&supervisor.spawn("the earlier cluster", |settings, history| {
+            application::main(settings.with_kind(Kind::DurableMachine), history)
+        }))?;
+        supervisor.sometimes_cut_power(&mut rng);
+        restore::run(&supervisor, &mut rng)?;
+    }
     for restarts_left in (0..if settings.is_durable() { 3 } else { 1 }).rev() {
-        history.note("the application starts");
-        let own = Arc::clone(history);
-        let process = machine.spawn(&["application"], move || {
-            let result = application::main(settings, &own);
-            u8::from(result.inspect_err(|error| cluster::complain!("{error:#}")).is_err())
-        });
+        let process = supervisor.spawn("the application", application::main);
         if restarts_left > 0 && rng.below(4) > 0 {
             let most = 64 << rng.below(6);
             process.kill_after_writes(Some(rng.below(most) as u32));
         }
-        match process.wait(300 * SECOND) {
-            Some(Exit::Code(0)) => history.note("the application exits"),
-            Some(Exit::Killed) => history.note("the application is killed"),
-            Some(_) => return Err(Failure::new("the application fails", process.output().trim())),
-            None => return Err(Failure::new("the application fails", "it does not exit")),
-        }
-        if rng.below(2) == 0 {
-            history.note("the machine loses power");
-            machine.power_off();
-            machine.power_on();
-        }
+        supervisor.complete(&process)?;
+        supervisor.sometimes_cut_power(&mut rng);
     }
     Ok(())
 }

@@ -92,14 +92,17 @@ impl Args {
             Subject::Quorum => Program::Quorum,
             Subject::Embedded | Subject::LockClient => return None,
         };
-        let bug = if let Some(Bug::Server(bug)) = self.plant { Some(bug) } else { None };
-        Some(Plan::draw(program, seed).with_bug(bug))
+        Some(Plan::draw(program, seed).with_bug(self.server_bug()))
+    }
+
+    fn server_bug(&self) -> Option<cluster::net::Bug> {
+        if let Some(Bug::Server(bug)) = self.plant { Some(bug) } else { None }
     }
 
     fn run(&self, subject: Subject, seed: u64) -> Report {
         match (self.plan(subject, seed), subject, self.plant) {
             (Some(plan), ..) => operators::run(&plan),
-            (None, Subject::Embedded, _) => operators::embedded::run(seed),
+            (None, Subject::Embedded, _) => operators::embedded::run(seed, self.server_bug()),
             (None, _, Some(Bug::LockClient(bug))) => operators::lock_client::run(seed, Some(bug)),
             (None, ..) => operators::lock_client::run(seed, None),
         }

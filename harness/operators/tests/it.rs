@@ -42,7 +42,7 @@ fn runs_with_tls_scripts_or_an_embedded_cluster_are_reproducible() {
     assert!(has_both(&first), "{:?}", first.transcript[0]);
     assert_eq!(first.digest, again.digest);
     for seed in 0..8 {
-        let [first, again] = [seed; 2].map(operators::embedded::run);
+        let [first, again] = [seed; 2].map(|it| operators::embedded::run(it, None));
         assert!(first.operations > 0, "seed {seed}: {:?}", first.failure);
         assert_eq!(first.digest, again.digest, "seed {seed}");
     }
@@ -77,6 +77,13 @@ fn plans_with_rare_combinations_pass() {
             assert!(failure.is_none(), "{program} seed {seed}: {failure:?}");
         }
     }
+}
+
+#[test]
+fn embedded_application_can_be_killed_with_calls_to_a_stopped_server() {
+    machines::World::pin(0);
+    let failure = operators::embedded::run(427, None).failure;
+    assert!(failure.is_none(), "{failure:?}");
 }
 
 #[test]
@@ -116,6 +123,17 @@ fn operator_finds_a_second_founding() {
 #[test]
 fn operator_finds_an_unfinished_restore() {
     hunt(Program::Raft, Bug::RestoresUnmarked, "Restore+Interrupt");
+}
+
+#[test]
+fn embedded_application_finds_an_unfinished_restore() {
+    machines::World::pin(0);
+    let run = |seed, bug| operators::embedded::run(seed, bug).failure;
+    let (seed, failure) = (0..250)
+        .find_map(|seed| Some((seed, run(seed, Some(Bug::RestoresUnmarked))?)))
+        .expect("a seed catches the bug");
+    assert_eq!(failure.rule, "an acknowledged write was lost", "seed {seed}: {failure}");
+    assert!(run(seed, None).is_none(), "seed {seed} fails without the bug");
 }
 
 #[test]

@@ -8,61 +8,14 @@ use cluster::call::Call;
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, DiskFault, Events, Fault, LeadershipChanges, LinkFault, Node, NodeId, Rng};
 use platform::thread::sleep;
+use raft::groups::{Builder, GroupsBuilder};
 use raft::{Client, Config, Event, Group, GroupId, Handle};
 
 use super::history::History;
-use super::list::{AnyList, List, StoredList};
+use super::list::{AnyList, List};
+use super::settings::{Kind, Settings};
 use super::{clients, servers};
 use crate::site::{DATA, SECOND};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    GroupInMemory,
-    Group,
-    Groups,
-    DurableMachine,
-    Servers,
-}
-
-/// The choices that are the same in each life.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Settings {
-    kind: Kind,
-    nodes: usize,
-    snapshot_every: u64,
-    /// The limit for batches, bundles and spare records.
-    limit: usize,
-    /// Whether a durable machine behaves like the one on SQLite.
-    uses_stamps: bool,
-}
-
-impl Settings {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        let kind =
-            [Kind::GroupInMemory, Kind::Group, Kind::Groups, Kind::DurableMachine, Kind::Servers]
-                [rng.index(5)];
-        Self {
-            kind,
-            nodes: [1, 2, 3, 3, 3, 5][rng.index(6)],
-            snapshot_every: 4 << rng.below(5),
-            limit: 1 << rng.below(8),
-            uses_stamps: rng.below(3) > 0,
-        }
-    }
-
-    pub(super) fn is_durable(self) -> bool {
-        self.kind != Kind::GroupInMemory
-    }
-
-    fn configure<S: AnyList>(self, config: Config<S>) -> Config<S> {
-        config
-            .with_election_timeout(SECOND / 2..=SECOND)
-            .with_heartbeat(SECOND / 10)
-            .with_lease(1_000)
-            .with_snapshot_every(self.snapshot_every)
-            .with_lag_max(20)
-    }
-}
 
 pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
     let Settings { kind, nodes, limit, .. } = settings;
@@ -85,12 +38,20 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             (group.shutdown_async(), events)
         }
         Kind::Servers => {
-            return servers::run(&settings.configure(Config::new(List::default())), nodes, history);
+            return servers::run(
+                &settings.configure(Config::new(List::default())),
+                settings,
+                history,
+            );
+        }
+        Kind::ServersOfGroups => {
+            return servers::run(&groups(builder, limit).configuration(), settings, history);
+        }
+        Kind::DurableServers | Kind::RestoredServers => {
+            return servers::run(&settings.durable(), settings, history);
         }
         Kind::Groups => {
-            let builder = builder.groups(GroupId::first(3));
-            let mut groups =
-                builder.share(|it| it.with_bundle_max(limit).with_spare(limit as u64)).start()?;
+            let mut groups = groups(builder, limit).start()?;
             let events = Call::run(follow_events(own, groups.events(), |it| {
                 (it.group.get() as usize, it.body)
             }));
@@ -99,11 +60,10 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             (groups.shutdown_async(), events)
         }
         Kind::DurableMachine => {
-            let config = settings.configure(Config::durable(move |it| {
-                StoredList::open(format!("/lists/{}", it.node).into(), settings.uses_stamps)
-            }));
-            let (client, mut cluster) =
-                Client::builder("raft", config).options(options).directory(DATA).start(nodes)?;
+            let (client, mut cluster) = Client::builder("raft", settings.durable())
+                .options(options)
+                .directory(DATA)
+                .start(nodes)?;
             let events = Call::run(follow_events(own, cluster.events(), |it| (0, it)));
             let _watch = Call::run(clients::follow(Arc::clone(history), client.clone()));
             work(history, std::slice::from_ref(&*client), &mut cluster)?;
@@ -114,6 +74,10 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
     Call::run(shutdown).wait();
     ensure!(events.wait_for(SECOND).is_some(), "the stream of events outlives the nodes");
     Ok(())
+}
+
+fn groups(builder: Builder<List>, limit: usize) -> GroupsBuilder<List> {
+    builder.groups(GroupId::first(3)).share(|it| it.with_bundle_max(limit).with_spare(limit as u64))
 }
 
 /// Calls the groups during a series of faults, and audits them afterwards.
@@ -131,12 +95,7 @@ fn work<S: AnyList, N: Node>(
             history.note(format_args!("fault: {fault:?}"));
         }
         for _ in 0..rng.within(4..=20) {
-            // The first group is the busiest, so the old records of the others stay in the shared journal.
-            let group = rng.index(handles.len()).min(rng.index(handles.len()));
-            calls.extend(
-                (0..1 << rng.below(3))
-                    .map(|_| clients::start(history, group, &handles[group], &mut rng)),
-            );
+            calls.extend(clients::start_some(history, handles, &mut rng));
             sleep(rng.span(Duration::ZERO..=SECOND / 4));
         }
         repairs.iter().for_each(|repair| drop(cluster.inject(repair)));
@@ -146,7 +105,7 @@ fn work<S: AnyList, N: Node>(
     if let Some(failure) = failed.wait_for(Duration::ZERO) {
         bail!("{failure}");
     }
-    (0..).zip(handles).try_for_each(|(group, handle)| clients::audit(history, group, handle))
+    clients::audit(history, handles)
 }
 
 /// Returns a fault, and the steps that end it before all nodes are restarted.

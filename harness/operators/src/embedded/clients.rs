@@ -1,11 +1,13 @@
 //! The calls of the application.
 
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
 use cluster::Rng;
 use cluster::call::Call;
+use platform::fs;
 use raft::backup::Reader;
 use raft::service::WatchError;
 use raft::{Client, Handle, ReadLevel};
@@ -14,8 +16,22 @@ use super::history::History;
 use super::list::AnyList;
 use crate::site::SECOND;
 
+/// The path of the latest backup.
+pub(super) const BACKUP: &str = "/backup";
+
+/// Starts a few random calls to one of `groups`.
+pub(super) fn start_some<S: AnyList>(
+    history: &Arc<History>,
+    groups: &[Handle<S>],
+    rng: &mut Rng,
+) -> Vec<Call<()>> {
+    // The first group is the busiest, so the old records of the others stay in the shared journal.
+    let group = rng.index(groups.len()).min(rng.index(groups.len()));
+    (0..1 << rng.below(3)).map(|_| start(history, group, &groups[group], rng)).collect()
+}
+
 /// Starts a random call, which checks its own result.
-pub(super) fn start<S: AnyList>(
+fn start<S: AnyList>(
     history: &Arc<History>,
     group: usize,
     handle: &Handle<S>,
@@ -51,23 +67,23 @@ pub(super) fn start<S: AnyList>(
     Call::run(async move { read.await.iter().for_each(|list| history.read(group, list, floor)) })
 }
 
-/// Checks that a healthy group accepts a write, and that every node then has all numbers.
-pub(super) fn audit<S: AnyList>(
-    history: &History,
-    group: usize,
-    handle: &Handle<S>,
-) -> anyhow::Result<()> {
+/// Appends a number to a healthy group, and returns the new length.
+fn write<S: AnyList>(history: &History, group: usize, handle: &Handle<S>) -> anyhow::Result<usize> {
     let (number, floor) = (platform::random(), history.length(group));
     let position = handle.write(number).wait().context("cannot write")?;
     history.check_length(position, floor);
     history.place(number, Some((group, position)));
-    for &node in handle.members() {
-        let list = handle.read_from(node, ReadLevel::Follower, ()).wait();
-        history.read(
-            group,
-            &list.with_context(|| format!("cannot read from {node}"))?,
-            position + 1,
-        );
+    Ok(position + 1)
+}
+
+/// Checks that each of the healthy `groups` accepts a write, and that every node then has all numbers.
+pub(super) fn audit<S: AnyList>(history: &History, groups: &[Handle<S>]) -> anyhow::Result<()> {
+    for (group, handle) in groups.iter().enumerate() {
+        let length = write(history, group, handle)?;
+        for &node in handle.members() {
+            let list = handle.read_from(node, ReadLevel::Follower, ()).wait();
+            history.read(group, &list.with_context(|| format!("cannot read from {node}"))?, length);
+        }
     }
     Ok(())
 }
@@ -93,11 +109,14 @@ pub(super) async fn follow<S: AnyList>(history: Arc<History>, client: Client<S>)
     }
 }
 
-/// Checks that a backup of a durable machine has all numbers.
+/// Saves a durable machine as [`BACKUP`], and checks that the file has all numbers.
 pub(super) fn back_up<S: AnyList>(history: &History, client: &Client<S>) -> anyhow::Result<()> {
-    let (floor, mut file, mut state) = (history.length(0), Vec::new(), Vec::new());
-    client.backup(&mut file)?;
-    Reader::new(&file[..], raft::durable::BACKUP_KIND)?.read_to_end(&mut state)?;
+    let (floor, path, mut state) = (history.length(0), Path::new(BACKUP), Vec::new());
+    if fs::exists(path) {
+        fs::remove_file(path)?;
+    }
+    fs::create_atomically(path, "backup", |file| client.backup(file))?;
+    Reader::open(path, raft::durable::BACKUP_KIND)?.read_to_end(&mut state)?;
     history.read(0, &postcard::from_bytes::<Vec<u64>>(&state)?, floor);
     Ok(())
 }

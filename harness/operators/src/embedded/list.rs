@@ -1,7 +1,7 @@
 //! The replicated state: a list of numbers, in memory or in a file.
 
 use std::io::{self, Cursor, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -46,7 +46,6 @@ pub(super) struct StoredList {
     directory: PathBuf,
     list: List,
     applied: Option<AppliedState>,
-    received: Vec<u8>,
     /// Set if the list uses stamps, concurrent queries and audits, as SQLite does.
     published: Option<Arc<Published>>,
 }
@@ -60,22 +59,14 @@ impl StoredList {
         fs::create_dir_all(&directory)?;
         // A killed process may have left its last commit unsynced.
         fs::sync_dir(&directory)?;
-        let (list, applied) = match File::open(&directory.join("list"), Mode::Read) {
+        let (list, applied) = match read(&directory.join("list")) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => (List::default(), None),
-            file => {
-                let mut bytes = Vec::new();
-                file?.read_to_end(&mut bytes)?;
-                let (list, index, metadata) = postcard::from_bytes(&bytes)?;
+            bytes => {
+                let (list, index, metadata) = postcard::from_bytes(&bytes?)?;
                 (list, Some(AppliedState::new(index, metadata)))
             }
         };
-        let opened = Self {
-            directory,
-            list,
-            applied,
-            received: Vec::new(),
-            published: uses_stamps.then(Arc::default),
-        };
+        let opened = Self { directory, list, applied, published: uses_stamps.then(Arc::default) };
         opened.publish(opened.applied.as_ref().map_or(LogIndex::ZERO, |it| it.index));
         Ok(opened)
     }
@@ -121,13 +112,12 @@ impl DurableMachine for StoredList {
     }
 
     fn receive(&mut self, offset: u64, bytes: &[u8]) -> Result<(), MachineError> {
-        self.received.truncate(offset as usize);
-        self.received.extend(bytes);
-        Ok(())
+        let mode = if offset == 0 { Mode::Truncate } else { Mode::Update };
+        Ok(File::open(&self.directory.join("received"), mode)?.write_at(offset, bytes)?)
     }
 
     fn install(&mut self, applied: &AppliedState) -> Result<(), MachineError> {
-        self.list = postcard::from_bytes(&self.received)?;
+        self.list = postcard::from_bytes(&read(&self.directory.join("received"))?)?;
         self.commit(applied)
     }
 
@@ -160,7 +150,9 @@ impl StampedMachine<u64, usize, (), Vec<u64>> for StoredList {
     }
 
     fn audit(&mut self, hashes: bool) -> Result<Audit, MachineError> {
-        let hash = Digest::of(&self.list.0);
+        // As in SQLite, the hash is a sum over the rows. A restore recognizes an empty machine by the hash 0.
+        let hash =
+            self.list.0.iter().enumerate().map(|row| Digest::of(&row)).fold(0, u64::wrapping_add);
         Ok(Box::new(move |_| {
             work();
             Ok(hashes.then_some(hash))
@@ -184,6 +176,12 @@ impl Readers<(), Vec<u64>> for Published {
         index.into_iter().for_each(|index| *index = last.max(*index));
         Ok(list)
     }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path, Mode::Read)?.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Takes between 10 µs and 80 ms.

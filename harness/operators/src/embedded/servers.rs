@@ -1,74 +1,125 @@
-//! One life of an application whose nodes are servers. The first node founds the cluster, and the others join it.
+//! One life of an application whose nodes are servers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use cluster::call::Call;
-use cluster::embed::WithServer;
-use cluster::net::{Address, Limits, Server};
+use cluster::net::Limits;
 use cluster::{NodeId, Rng};
+use platform::fs;
 use platform::thread::sleep;
-use raft::{Client, Config};
 
 use super::clients;
+use super::deployment::{Deployment, Launch, Member, directory};
 use super::history::History;
-use super::list::List;
-use crate::site::{CLUSTER, DATA, GLANCE, SECOND};
+use super::settings::{Kind, Settings};
+use crate::site::{GLANCE, SECOND};
 
 /// The time within which a joining node must become a voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Node = WithServer<Config<List>>;
-
-/// Starts `count` nodes, and restarts some of them during calls.
+/// Starts the nodes, and restarts or replaces some of them during calls.
+///
+/// Unless the cluster has been restored, the first node founds it, and the others join it.
 pub(super) fn run(
-    config: &Config<List>,
-    count: usize,
+    deployment: &impl Deployment,
+    settings: Settings,
     history: &Arc<History>,
 ) -> anyhow::Result<()> {
-    let mut rng = Rng::from_seed(platform::random());
-    let started = (1..=count as u32).map(|id| start(config, id));
-    let (mut nodes, mut calls) = (started.collect::<Result<Vec<_>, _>>()?, Vec::new());
+    let mut calls = Vec::new();
+    let result = operate(deployment, settings, &mut calls, history);
+    // Cancelling a call can drop its client, which joins a thread. A simulated kill would unwind from there, and the
+    // executor aborts if a cancelled task unwinds.
+    calls.into_iter().for_each(Call::wait);
+    result
+}
+
+fn operate(
+    deployment: &impl Deployment,
+    settings: Settings,
+    calls: &mut Vec<Call<()>>,
+    history: &Arc<History>,
+) -> anyhow::Result<()> {
+    let (mut rng, count) = (Rng::from_seed(platform::random()), settings.nodes);
+    let start = |id: NodeId| {
+        let listed = if settings.kind == Kind::RestoredServers { count as u32 } else { id.get() };
+        let launch = Launch { id, listed, joins: id.get() > 1 };
+        deployment.serve(launch).with_context(|| format!("cannot start {id}"))
+    };
+    // A node without data starts last, because its start waits for a majority of the others.
+    let mut ids = Vec::from_iter(settings.ids());
+    ids.sort_by_key(|&id| !fs::exists(&directory(id).join("journal")));
+    let mut nodes = ids.into_iter().map(start).collect::<Result<Vec<_>, _>>()?;
     for _ in 0..4 {
         for _ in 0..rng.below(16) {
-            calls.push(clients::start(history, 0, &nodes[rng.index(count)].0, &mut rng));
+            calls.extend(clients::start_some(history, &nodes[rng.index(count)].handles, &mut rng));
             sleep(rng.span(Duration::ZERO..=GLANCE));
         }
-        let (_, server) = nodes.swap_remove(rng.index(count));
-        let id = server.id();
+        let place = rng.index(count);
+        let id = nodes[place].server.id();
+        let loses_disk = count >= 3 && id.get() > 1 && rng.below(4) == 0;
+        if loses_disk {
+            // The cluster survives this loss only if all nodes have their votes.
+            settle(&nodes, calls, history)?;
+        }
         history.note(format_args!("{id} restarts"));
+        let Member { server, .. } = nodes.swap_remove(place);
         match rng.below(2) {
-            0 => server.retire(SECOND, Server::hand_over),
+            0 => server.retire(SECOND, |it| deployment.hand_over(it)),
             _ => server.shutdown(),
         }
+        if loses_disk {
+            history.note(format_args!("{id} loses its disk"));
+            // Unlike a deletion, a rename leaves no partial directory if the application is killed.
+            let path = directory(id);
+            fs::rename(&path, &path.with_extension(rng.next().to_string()))?;
+            fs::sync_dir(fs::parent(&path))?;
+        }
         sleep(rng.span(Duration::ZERO..=2 * SECOND));
-        nodes.push(start(config, id.get())?);
+        nodes.push(start(id)?);
     }
-    calls.into_iter().for_each(Call::wait);
+    settle(&nodes, calls, history)
+}
+
+/// Waits for the calls and the joins to end, and checks the data and the health of all nodes.
+fn settle(
+    nodes: &[Member<impl Deployment>],
+    calls: &mut Vec<Call<()>>,
+    history: &History,
+) -> anyhow::Result<()> {
+    calls.drain(..).for_each(Call::wait);
     nodes.iter().try_for_each(await_vote)?;
     // A call to a specific node fails at once until the client has reconnected.
     sleep(2 * Limits::default().rest_max);
-    nodes.iter().try_for_each(|(client, _)| clients::audit(history, 0, client))
+    nodes.iter().try_for_each(|it| clients::audit(history, &it.handles))?;
+    nodes.iter().try_for_each(check_health)
 }
 
-fn start(config: &Config<List>, id: u32) -> anyhow::Result<Node> {
-    let address = |id: u32| format!("db-1:{}", 7000 + id);
-    let nodes = Vec::from_iter((1..=id).map(|it| format!("{it}={}", address(it)))).join(",");
-    let seed: Address = address(1).parse()?;
-    Client::builder(CLUSTER, config.clone())
-        .directory(format!("{DATA}/{id}"))
-        .serve_with(NodeId::new(id), &nodes, |it| {
-            if id == 1 { it } else { it.join(seed) }.insecurely()
-        })
-        .with_context(|| format!("cannot start n{id}"))
+/// Waits until `member` votes in all groups.
+fn await_vote(member: &Member<impl Deployment>) -> anyhow::Result<()> {
+    let (id, since) = (member.server.id(), platform::now());
+    for group in &member.handles {
+        while !group.status(id).wait().is_ok_and(|it| it.configuration.votes_on(id, it.disk)) {
+            ensure!(platform::since(since) < PROMOTION_TIMEOUT, "{id} does not become a voter");
+            sleep(GLANCE);
+        }
+    }
+    Ok(())
 }
 
-fn await_vote((client, server): &Node) -> anyhow::Result<()> {
-    let (id, since) = (server.id(), platform::now());
-    while !client.status(id).wait().is_ok_and(|it| it.configuration.votes(id)) {
-        ensure!(platform::since(since) < PROMOTION_TIMEOUT, "{id} does not become a voter");
-        sleep(GLANCE);
+/// Checks that a voter which has caught up reports itself as healthy.
+fn check_health(member: &Member<impl Deployment>) -> anyhow::Result<()> {
+    let (id, server) = (member.server.id(), &member.server);
+    if let Some(problem) = server.problem() {
+        bail!("{id} serves reads, but reports a problem: {problem}");
+    }
+    let gauges = server.gauges().with_context(|| format!("{id} reports no gauges"))?;
+    for name in [cluster::DISK_REPLACED, cluster::CATCHING_UP] {
+        ensure!(
+            gauges.contains(&(name, 0)),
+            "{id} serves reads, but `{name}` is not 0: {gauges:?}"
+        );
     }
     Ok(())
 }
