@@ -35,10 +35,11 @@ pub trait ProcessExt: Sized {
     fn child(&mut self) -> &mut Child;
 
     /// Sends `signal` to the process alone. Once its exit has been observed, its id may belong to another process.
+    ///
+    /// After SIGSTOP, waits until every thread has stopped or the process has exited.
     fn try_signal(&self, signal: Signal) -> io::Result<()>;
 
-    /// Sends `signal` to the process alone, and panics if it has exited. After SIGSTOP, waits until every thread has
-    /// stopped.
+    /// Like [`try_signal`](Self::try_signal), but panics if the process has exited.
     #[track_caller]
     fn signal(&mut self, signal: Signal);
 
@@ -79,7 +80,11 @@ impl ProcessExt for Process {
     }
 
     fn try_signal(&self, signal: Signal) -> io::Result<()> {
-        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+        kill_process(Pid::from_child(&self.child), signal)?;
+        if signal == Signal::STOP {
+            self.await_stop();
+        }
+        Ok(())
     }
 
     fn signal(&mut self, signal: Signal) {

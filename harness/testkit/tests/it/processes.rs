@@ -60,3 +60,18 @@ fn resumed_process_runs_until_it_is_terminated() {
     assert_echoes(&mut stream);
     assert_eq!(process.terminate().signal(), Some(Signal::TERM.as_raw()));
 }
+
+/// The kernel delivers SIGSTOP asynchronously, so a single attempt could pass by chance.
+#[cfg(target_os = "linux")]
+#[test]
+fn sending_sigstop_waits_until_the_process_has_stopped() {
+    let (mut process, mut stream) = echo("exec cat", start);
+    let path = format!("/proc/{}/stat", process.id());
+    for _ in 0..200 {
+        process.try_signal(Signal::STOP).unwrap();
+        let stat = std::fs::read_to_string(&path).unwrap();
+        assert!(stat.contains(") T "), "{stat}");
+        process.resume();
+        assert_echoes(&mut stream);
+    }
+}
