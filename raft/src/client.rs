@@ -12,6 +12,7 @@
 mod call;
 mod handle;
 mod leader_search;
+mod promotion;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};

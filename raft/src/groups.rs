@@ -2,5 +2,5 @@
 
 pub use crate::group::{Builder, Groups, GroupsBuilder, StartError};
 #[cfg(feature = "net")]
-pub use crate::remote::hand_over_groups;
+pub use crate::remote::{complete_join, hand_over_groups};
 pub use cluster::many::GroupId;

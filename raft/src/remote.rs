@@ -54,6 +54,26 @@ pub fn hand_over_groups<S: StateMachine>(
     under_way.into_iter().for_each(|call| drop(call.wait()));
 }
 
+/// Like [`Server::complete_join`], but for a server with many groups. Makes the server's node a voter of each of `groups`
+/// in the background, or renews it if it replaces a lost voter.
+///
+/// # Errors
+/// Fails with [`StartError::System`] if the operating system has run out of threads or file descriptors.
+///
+/// # Panics
+/// Panics if the operating system cannot start the timer thread.
+pub fn complete_join<S: StateMachine>(
+    server: &Server<Many<Raft<S>>>,
+    groups: impl IntoIterator<Item = GroupId>,
+) -> Result<(), StartError>
+where
+    Many<Raft<S>>: NetNode,
+{
+    let (here, port): (_, Arc<dyn Port<_>>) = (server.id(), server.port()?);
+    let handles = Handle::over_groups(&port, groups);
+    server.complete_join(move || handles.iter().try_for_each(|group| group.promote(here)))
+}
+
 /// Reports the metrics and log events of a server's node through `metrics` and `tracing`, as a [`Group`](crate::Group)
 /// does for its nodes. The reporting thread exits when the server stops.
 ///

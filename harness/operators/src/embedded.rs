@@ -5,11 +5,11 @@
 
 mod application;
 mod clients;
-mod deployment;
 mod history;
 mod list;
 mod restore;
 mod servers;
+mod serving;
 mod settings;
 mod supervisor;
 

@@ -7,7 +7,7 @@ use cluster::{Members, NodeId, Port};
 
 use super::client::Client;
 use super::node::Service;
-use crate::{CallError, CallErrorKind, Change, Config, StateMachine, observe};
+use crate::{Config, StateMachine, observe};
 
 impl<S: StateMachine> Client<S> {
     /// Returns a builder that starts [`Service`] nodes of the cluster with the name `cluster`, and returns their client.
@@ -17,24 +17,6 @@ impl<S: StateMachine> Client<S> {
     /// the client report their metrics and log events under the name of the cluster.
     pub fn builder(cluster: &str, config: Config<S>) -> Builder<Config<S>> {
         Builder::new(cluster, config)
-    }
-
-    /// Makes the joining node `here` a voter, or renews it if it replaces a lost voter.
-    pub(crate) fn promote(&self, here: NodeId) -> Result<(), CallError> {
-        let status = self.status(here).wait()?;
-        match self.change(Change::AddVoter(here)).wait() {
-            Ok(configuration) if configuration.votes_on(here, status.disk) => Ok(()),
-            // Adding a voter again succeeds without effect while the leader has not seen its new disk.
-            Ok(_) => self.change(Change::Renew(here)).wait().map(drop),
-            // The leader refuses to add a witness that votes already.
-            Err(error)
-                if error.kind() == CallErrorKind::Witness
-                    && status.configuration.votes_on(here, status.disk) =>
-            {
-                Ok(())
-            }
-            Err(error) => Err(error),
-        }
     }
 }
 

@@ -12,8 +12,8 @@ use platform::fs::{self, File, Mode};
 use raft::backup;
 
 use super::clients::BACKUP;
-use super::deployment::{Deployment, Launch, directory};
 use super::history::History;
+use super::serving::{Arguments, Serve, directory};
 use super::settings::Settings;
 use super::supervisor::Supervisor;
 use crate::failure::Failure;
@@ -73,11 +73,13 @@ fn restore_damaged(settings: Settings, _: &Arc<History>) -> anyhow::Result<()> {
 #[expect(clippy::unnecessary_wraps, reason = "every process has this signature")]
 fn start_regardless(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
     // A restore that has left at most a lock file is indistinguishable from a skipped restore.
-    if !settings.ids().any(|id| fs::list(&directory(id)).is_ok_and(|files| files.len() > 1)) {
+    let mut files = settings.ids().flat_map(|id| fs::list(&directory(id))).flatten();
+    if files.all(|(name, _)| name == "lock") {
         return Ok(());
     }
     let (config, listed) = (settings.durable(), settings.nodes as u32);
-    let started = settings.ids().flat_map(|id| config.serve(Launch { id, listed, joins: false }));
+    let started =
+        settings.ids().flat_map(|id| config.serve(Arguments { id, listed, joins: false }));
     // An application stops its server if the node refuses its data.
     let running = started.filter(|it| Call::run(it.server.failed()).wait_for(SECOND).is_none());
     let (nodes, floor) = (Vec::from_iter(running), history.length(0));

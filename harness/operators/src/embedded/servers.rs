@@ -11,8 +11,8 @@ use platform::fs;
 use platform::thread::sleep;
 
 use super::clients;
-use super::deployment::{Deployment, Launch, Member, directory};
 use super::history::History;
+use super::serving::{Arguments, Member, Serve, directory};
 use super::settings::{Kind, Settings};
 use crate::site::{GLANCE, SECOND};
 
@@ -23,12 +23,12 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// Unless the cluster has been restored, the first node founds it, and the others join it.
 pub(super) fn run(
-    deployment: &impl Deployment,
+    config: &impl Serve,
     settings: Settings,
     history: &Arc<History>,
 ) -> anyhow::Result<()> {
     let mut calls = Vec::new();
-    let result = operate(deployment, settings, &mut calls, history);
+    let result = operate(config, settings, &mut calls, history);
     // Cancelling a call can drop its client, which joins a thread. A simulated kill would unwind from there, and the
     // executor aborts if a cancelled task unwinds.
     calls.into_iter().for_each(Call::wait);
@@ -36,7 +36,7 @@ pub(super) fn run(
 }
 
 fn operate(
-    deployment: &impl Deployment,
+    config: &impl Serve,
     settings: Settings,
     calls: &mut Vec<Call<()>>,
     history: &Arc<History>,
@@ -44,8 +44,8 @@ fn operate(
     let (mut rng, count) = (Rng::from_seed(platform::random()), settings.nodes);
     let start = |id: NodeId| {
         let listed = if settings.kind == Kind::RestoredServers { count as u32 } else { id.get() };
-        let launch = Launch { id, listed, joins: id.get() > 1 };
-        deployment.serve(launch).with_context(|| format!("cannot start {id}"))
+        let arguments = Arguments { id, listed, joins: id.get() > 1 };
+        config.serve(arguments).with_context(|| format!("cannot start {id}"))
     };
     // A node without data starts last, because its start waits for a majority of the others.
     let mut ids = Vec::from_iter(settings.ids());
@@ -66,7 +66,7 @@ fn operate(
         history.note(format_args!("{id} restarts"));
         let Member { server, .. } = nodes.swap_remove(place);
         match rng.below(2) {
-            0 => server.retire(SECOND, |it| deployment.hand_over(it)),
+            0 => server.retire(SECOND, |it| config.hand_over(it)),
             _ => server.shutdown(),
         }
         if loses_disk {
@@ -84,7 +84,7 @@ fn operate(
 
 /// Waits for the calls and the joins to end, and checks the data and the health of all nodes.
 fn settle(
-    nodes: &[Member<impl Deployment>],
+    nodes: &[Member<impl Serve>],
     calls: &mut Vec<Call<()>>,
     history: &History,
 ) -> anyhow::Result<()> {
@@ -97,7 +97,7 @@ fn settle(
 }
 
 /// Waits until `member` votes in all groups.
-fn await_vote(member: &Member<impl Deployment>) -> anyhow::Result<()> {
+fn await_vote(member: &Member<impl Serve>) -> anyhow::Result<()> {
     let (id, since) = (member.server.id(), platform::now());
     for group in &member.handles {
         while !group.status(id).wait().is_ok_and(|it| it.configuration.votes_on(id, it.disk)) {
@@ -109,7 +109,7 @@ fn await_vote(member: &Member<impl Deployment>) -> anyhow::Result<()> {
 }
 
 /// Checks that a voter which has caught up reports itself as healthy.
-fn check_health(member: &Member<impl Deployment>) -> anyhow::Result<()> {
+fn check_health(member: &Member<impl Serve>) -> anyhow::Result<()> {
     let (id, server) = (member.server.id(), &member.server);
     if let Some(problem) = server.problem() {
         bail!("{id} serves reads, but reports a problem: {problem}");

@@ -3,8 +3,8 @@
 use cluster::{NodeId, Rng};
 use raft::{Config, Durable};
 
-use super::deployment::directory;
 use super::list::{AnyList, StoredList};
+use super::serving::directory;
 use crate::site::SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,33 +6,33 @@ use std::sync::Arc;
 use cluster::many::{self, Many};
 use cluster::net::{self, Address, NetNode, Server};
 use cluster::{NodeId, Port};
-use raft::groups::hand_over_groups;
-use raft::{CallError, Change, Client, Config, Handle, Raft, Service};
+use raft::groups::{complete_join, hand_over_groups};
+use raft::{Client, Config, Handle, Raft, Service};
 
 use super::list::{AnyList, List};
 use crate::site::{CLUSTER, DATA};
 
 /// A configuration from which servers start.
-pub(super) trait Deployment: Sized {
+pub(super) trait Serve: Sized {
     type List: AnyList;
     type Node: NetNode;
 
     /// Starts a server. A server that joins becomes a voter in the background.
-    fn serve(&self, launch: Launch) -> anyhow::Result<Member<Self>>;
+    fn serve(&self, arguments: Arguments) -> anyhow::Result<Member<Self>>;
 
     /// Transfers the leadership of `server` before it stops.
     fn hand_over(&self, server: &Server<Self::Node>);
 }
 
 /// A running server, and a handle for each of its groups.
-pub(super) struct Member<D: Deployment> {
-    pub(super) handles: Vec<Handle<D::List>>,
-    pub(super) server: Server<D::Node>,
+pub(super) struct Member<C: Serve> {
+    pub(super) handles: Vec<Handle<C::List>>,
+    pub(super) server: Server<C::Node>,
 }
 
 /// The arguments of one server.
 #[derive(Clone, Copy)]
-pub(super) struct Launch {
+pub(super) struct Arguments {
     pub(super) id: NodeId,
     /// The server's list has the nodes from 1 to this id.
     pub(super) listed: u32,
@@ -40,7 +40,7 @@ pub(super) struct Launch {
     pub(super) joins: bool,
 }
 
-impl Launch {
+impl Arguments {
     fn nodes(self) -> String {
         Vec::from_iter((1..=self.listed).map(|id| format!("{id}={}", address(id)))).join(",")
     }
@@ -59,14 +59,14 @@ pub(super) fn directory(id: NodeId) -> PathBuf {
     format!("{DATA}/{}", id.get()).into()
 }
 
-impl<S: AnyList> Deployment for Config<S> {
+impl<S: AnyList> Serve for Config<S> {
     type List = S;
     type Node = Service<S>;
 
-    fn serve(&self, launch: Launch) -> anyhow::Result<Member<Self>> {
+    fn serve(&self, arguments: Arguments) -> anyhow::Result<Member<Self>> {
         let (client, server) = Client::builder(CLUSTER, self.clone())
-            .directory(directory(launch.id))
-            .serve_with(launch.id, &launch.nodes(), |it| launch.configure(it))?;
+            .directory(directory(arguments.id))
+            .serve_with(arguments.id, &arguments.nodes(), |it| arguments.configure(it))?;
         Ok(Member { handles: vec![Handle::clone(&client)], server })
     }
 
@@ -75,32 +75,22 @@ impl<S: AnyList> Deployment for Config<S> {
     }
 }
 
-impl Deployment for many::Config<Config<List>> {
+impl Serve for many::Config<Config<List>> {
     type List = List;
     type Node = Many<Raft<List>>;
 
-    fn serve(&self, launch: Launch) -> anyhow::Result<Member<Self>> {
-        let builder = Server::builder(CLUSTER.parse()?, launch.id, self.clone())
-            .nodes(net::parse_nodes(&launch.nodes())?)
-            .directory(directory(launch.id));
-        let server = launch.configure(builder).start()?;
+    fn serve(&self, arguments: Arguments) -> anyhow::Result<Member<Self>> {
+        let builder = Server::builder(CLUSTER.parse()?, arguments.id, self.clone())
+            .nodes(net::parse_nodes(&arguments.nodes())?)
+            .directory(directory(arguments.id));
+        let server = arguments.configure(builder).start()?;
         let port: Arc<dyn Port<Self::Node>> = server.port()?;
         let handles = Handle::over_groups(&port, self.groups());
-        let groups = handles.clone();
-        server.complete_join(move || groups.iter().try_for_each(|it| promote(it, launch.id)))?;
+        complete_join(&server, self.groups())?;
         Ok(Member { handles, server })
     }
 
     fn hand_over(&self, server: &Server<Self::Node>) {
         hand_over_groups(server, self.groups());
     }
-}
-
-/// Makes `id` a voter of one group, on its current disk.
-fn promote(group: &Handle<List>, id: NodeId) -> Result<(), CallError> {
-    let disk = group.status(id).wait()?.disk;
-    if !group.change(Change::AddVoter(id)).wait()?.votes_on(id, disk) {
-        group.change(Change::Renew(id)).wait()?;
-    }
-    Ok(())
 }
