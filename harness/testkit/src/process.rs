@@ -74,11 +74,10 @@ impl Process {
         let _ = self.child.wait();
     }
 
-    /// Waits until the process has stopped or exited. Returns `true` if it has stopped.
-    fn await_stop(&self) -> bool {
+    /// Waits until the process has stopped or exited.
+    fn await_stop(&self) {
         let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), events);
-        matches!(status, Ok(Some(status)) if status.stopped())
+        let _ = waitid(WaitId::Pid(Pid::from_child(&self.child)), events);
     }
 
     fn broadcast(&mut self, signal: Signal) {

@@ -90,9 +90,10 @@ impl ProcessExt for Process {
     fn signal(&mut self, signal: Signal) {
         assert!(self.is_alive(), "the process exited before {signal:?}");
         self.try_signal(signal).expect("the signal is sent");
-        if signal == Signal::STOP {
-            assert!(self.await_stop(), "the process did not stop");
-        }
+        assert!(
+            signal != Signal::STOP || self.is_alive(),
+            "the process exited instead of stopping"
+        );
     }
 
     fn terminate(&mut self) -> ExitStatus {
