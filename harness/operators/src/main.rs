@@ -57,6 +57,12 @@ enum Bug {
     LockClient(dlock::client::Bug),
 }
 
+impl Bug {
+    fn applies_to(self, subject: Subject) -> bool {
+        matches!(self, Self::LockClient(_)) == (subject == Subject::LockClient)
+    }
+}
+
 impl fmt::Debug for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -151,6 +157,11 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if args.logs {
         let format = tracing_subscriber::fmt().without_time().with_target(false).with_ansi(false);
         format.with_writer(|| NodeLog).init();
+    }
+    if let Some(bug) = args.plant
+        && let Some(program) = args.program.iter().find(|&&it| !bug.applies_to(it))
+    {
+        anyhow::bail!("--plant {bug:?}: this bug does not apply to {program}");
     }
     let mut has_failed = false;
     for &program in Subject::value_variants().iter().filter(|&&it| args.selects(it)) {

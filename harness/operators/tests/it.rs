@@ -111,6 +111,15 @@ fn command_prints_the_run_of_a_seed() {
 }
 
 #[test]
+fn command_refuses_a_bug_of_another_program() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_operators"));
+    command.args(["--program", "lock-client", "--plant", "FoundsUnasked", "--seeds", "1"]);
+    let output = command.output().expect("it runs");
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("does not apply to lock-client"));
+}
+
+#[test]
 fn operator_finds_a_directory_of_an_earlier_cluster() {
     hunt(Program::Quorum, Bug::NeverNamesClusters, "Recreate");
 }
