@@ -4,7 +4,7 @@ use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, ArgAction, Command, Id};
 
 use crate::net::node_list::{clean, list};
 
@@ -16,6 +16,7 @@ use crate::net::node_list::{clean, list};
 /// - Integers may have separators, as in `100_000` and `100,000`.
 /// - A choice among fixed names ignores case.
 /// - An empty variable counts as unset.
+/// - The options of a command may follow its subcommand, as in `members forget 4 --timeout 1m`.
 ///
 /// Values of type `String` or `OsString`, paths that exist as typed, and all words after `--` are left unchanged.
 ///
@@ -59,21 +60,36 @@ fn relax(command: Command, variable: &impl Fn(&OsStr) -> Option<OsString>) -> Co
     command.mut_args(relax_arg).mut_subcommands(|command| relax(command, variable))
 }
 
+/// The program or one of its subcommands, with the words that belong to it.
+struct Level<'a> {
+    command: &'a Command,
+    words: Vec<OsString>,
+    given: Vec<&'a Id>,
+}
+
+impl<'a> Level<'a> {
+    fn new(command: &'a Command, name: Option<OsString>) -> Self {
+        Self { command, words: Vec::from_iter(name), given: Vec::new() }
+    }
+}
+
 /// Rewrites `words` to the form that clap expects. Unknown words are left for clap to report.
 fn normalize(
-    mut command: &Command,
+    command: &Command,
     words: impl Iterator<Item = OsString>,
     variable: &impl Fn(&OsStr) -> Option<OsString>,
 ) -> Vec<OsString> {
     let mut words = words.peekable();
-    let mut normal: Vec<OsString> = words.next().into_iter().collect();
-    let (mut given, mut position) = (Vec::new(), 0);
+    let (mut levels, mut position) = (vec![Level::new(command, words.next())], 0);
     let is_value = |word: &OsString| !word.as_encoded_bytes().starts_with(b"-");
     while let Some(word) = words.next_if(|word| word != "--") {
-        let text = word.to_string_lossy();
+        let (text, last) = (word.to_string_lossy(), levels.len() - 1);
+        let command = levels[last].command;
         // A script with CRLF line endings appends a carriage return to the last word.
         let name = text.split('=').next().unwrap_or_default().trim_end_matches('\r');
-        if let Some(arg) = option(command, name) {
+        // clap accepts the option of a command only before its subcommand.
+        let owner = levels.iter_mut().rev().find_map(|it| Some((option(it.command, name)?, it)));
+        if let Some((arg, Level { words: normal, given, .. })) = owner {
             given.push(arg.get_id());
             match word.to_str().map(|text| text.split_once('=')) {
                 None => normal.push(word),
@@ -97,24 +113,27 @@ fn normalize(
                 }
             }
         } else if let Some(subcommand) = command.find_subcommand(text.trim_end_matches('\r')) {
-            // Only global options may follow the subcommand.
-            let is_missing = |arg: &&Arg| !arg.is_global_set() && !given.contains(&arg.get_id());
-            let missing = command.get_arguments().filter(is_missing);
-            normal.extend(missing.filter_map(|arg| variable_as_option(arg, variable)));
-            (command, position) = (subcommand, 0);
-            normal.push(subcommand.get_name().into());
+            levels.push(Level::new(subcommand, Some(subcommand.get_name().into())));
+            position = 0;
         } else if let Some(arg) =
             command.get_positionals().nth(position).filter(|_| is_value(&word))
             && !arg.is_last_set()
         {
             position += usize::from(!matches!(arg.get_action(), ArgAction::Append));
-            normal.push(value(arg, word));
+            levels[last].words.push(value(arg, word));
         } else if word != "\r" {
-            normal.push(word);
+            levels[last].words.push(word);
         }
     }
-    let missing = command.get_arguments().filter(|arg| !given.contains(&arg.get_id()));
-    normal.extend(missing.filter_map(|arg| variable_as_option(arg, variable)));
+    let (mut normal, last) = (Vec::new(), levels.len() - 1);
+    for (depth, Level { command, words, given }) in levels.into_iter().enumerate() {
+        // The last subcommand has a copy of each global option.
+        let is_missing =
+            |arg: &&Arg| (depth == last || !arg.is_global_set()) && !given.contains(&arg.get_id());
+        let missing = command.get_arguments().filter(is_missing);
+        normal.extend(words);
+        normal.extend(missing.filter_map(|arg| variable_as_option(arg, variable)));
+    }
     normal.extend(words);
     normal
 }
@@ -248,6 +267,7 @@ mod tests {
             (&["run", "-c", "1,000", "--flag", "\r"], "run --count 1000 --flag"),
             (&["run", "--number", "1,000"], "run --count 1000"),
             (&["members", "--voters", "1,", "list"], "members --voters 1 list"),
+            (&["members", "list", "--voters", "1,", "2"], "members --voters 1,2 list"),
             (&["put", "--voters", "1,", "2", "3,", "4, 5,"], "put --voters 1 2 3,4,5"),
         ] {
             assert_eq!(parsed(typed, &[]), strict(meant), "{typed:?}");
@@ -260,8 +280,9 @@ mod tests {
         assert_eq!(parsed(&["run"], &variables), strict("run --voters 1,2"));
         assert_eq!(parsed(&["run", "--voters", "3"], &variables), strict("run --voters 3"));
         assert_eq!(parsed(&["members", "list"], &variables), strict("members --voters 1,2 list"));
-        let words = ["members", "--voters", "3", "list"];
-        assert_eq!(parsed(&words, &variables), strict("members --voters 3 list"));
+        for words in [["members", "--voters", "3", "list"], ["members", "list", "--voters", "3"]] {
+            assert_eq!(parsed(&words, &variables), strict("members --voters 3 list"));
+        }
     }
 
     #[test]
