@@ -249,6 +249,10 @@ impl Operation<Bully> for LeaderSearch {
     fn silence_max(&self, _: u32) -> Option<Duration> {
         Some(SILENCE_MAX)
     }
+
+    fn has_effect(&self) -> bool {
+        false
+    }
 }
 
 fn answered<T>(
