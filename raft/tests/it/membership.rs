@@ -31,11 +31,11 @@ fn initial_voters_are_a_nonempty_subset_of_the_members() {
         |ids: &[u32]| config().with_voters(ids.iter().map(|&id| n(id))).validate(&members);
     assert_eq!(validate(&[2, 3]), Ok(()));
     let refused = |found: &str| {
-        let expected = "a non-empty subset of Members([n1, n2, n3])";
+        let expected = "a non-empty subset of the nodes [n1, n2, n3]";
         Err(InvalidConfig::new("voters", found, expected))
     };
-    assert_eq!(validate(&[]), refused("voters=()"));
-    assert_eq!(validate(&[1, 4]), refused("voters=(1 4)"));
+    assert_eq!(validate(&[]), refused("{}"));
+    assert_eq!(validate(&[1, 4]), refused("{n1, n4}"));
 }
 
 /// A non-member starts no election until it is added, and a learner starts none until it is promoted.
