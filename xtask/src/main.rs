@@ -57,6 +57,13 @@ enum Command {
     Exhaustive(exhaustive::Args),
     /// Plant bugs, and report the check that catches each.
     Mutants(mutants::Args),
+    /// Measure the failure suite with random mutations of the libraries.
+    #[command(disable_help_flag = true)]
+    Mutations {
+        /// Run the command with --help to list its options
+        #[arg(allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
     /// Run every test of the workspace.
     Test(test::Args),
     /// Run the benchmarks, including a comparison of the implementations.
@@ -93,6 +100,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Check(args) => check::run(&args),
         Command::Exhaustive(args) => exhaustive::run(&args),
         Command::Mutants(args) => mutants::run(&args),
+        Command::Mutations { .. } => Ok(launcher::Plan::Mutations.run()?),
         Command::Test(args) => test::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Play(args) => play::run(&args),

@@ -19,6 +19,8 @@ pub enum Plan<'a> {
     Checks,
     /// Run the program `operators`, which does not need the failure suite either.
     Operators,
+    /// Run the program `mutations`, which builds the suite in a copy of the workspace.
+    Mutations,
     /// Call [`xtask`] with these features. `xtask` rebuilds itself if an option needs another feature.
     Xtask(&'static str),
 }
@@ -31,6 +33,7 @@ impl<'a> Plan<'a> {
             ["demos"] => Self::Demos,
             ["ci" | "api" | "package", ..] => Self::Checks,
             ["operators", ..] => Self::Operators,
+            ["mutations", ..] => Self::Mutations,
             ["guide" | "play" | "practice", ..] => Self::Xtask("teaching"),
             [.., "-h" | "--help"] => Self::Xtask(""),
             ["exhaustive", ..] => Self::Xtask("default"),
@@ -64,6 +67,7 @@ impl<'a> Plan<'a> {
                 delegate(cargo(&["run", "--package", "checks", "--profile", "xtask"]), 0)
             }
             Self::Operators => delegate(operators(), 1),
+            Self::Mutations => delegate(cargo(&["run", "--package", "mutations"]), 1),
             Self::Xtask(features) => xtask(features),
         }
     }

@@ -1,0 +1,168 @@
+//! Finds a check that catches each mutation.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use launcher::say;
+
+use crate::build::Stage;
+use crate::checks::Check;
+
+/// The number of runs in which a real-time check must fail before the failure counts.
+const ATTEMPTS: usize = 3;
+
+#[derive(Clone)]
+pub(crate) enum Verdict {
+    Caught(Check),
+    Missed,
+    /// No check executes the mutated code.
+    Unreached,
+}
+
+/// A check that passes without mutations.
+pub(crate) struct Baseline {
+    check: Check,
+    /// The time after which a mutation counts as a hang.
+    timeout: Duration,
+}
+
+/// The state of the search for one mutation.
+#[derive(Default)]
+struct Progress {
+    caught_by: Option<Check>,
+    /// The number of checks that have reached the mutation, and passed.
+    survived: usize,
+}
+
+#[derive(Default)]
+struct Search {
+    progress: Mutex<BTreeMap<usize, Progress>>,
+}
+
+/// Runs `checks` without mutations, and then with the mutations that they reach. Returns the verdicts for those.
+pub(crate) fn switched(
+    checks: &[Check],
+) -> anyhow::Result<(Vec<Baseline>, BTreeMap<usize, Verdict>)> {
+    let search = Search::default();
+    let baselines = in_parallel(checks, |check| search.try_check(check))?;
+    let progress = std::mem::take(&mut *search.progress());
+    let verdicts = progress
+        .into_iter()
+        .map(|(id, it)| (id, it.caught_by.map_or(Verdict::Missed, Verdict::Caught)));
+    Ok((baselines.into_iter().flatten().collect(), verdicts.collect()))
+}
+
+/// Runs the checks on a build with one mutation without a switch.
+pub(crate) fn applied(baselines: &[Baseline]) -> anyhow::Result<Verdict> {
+    let caught_by = std::sync::OnceLock::new();
+    in_parallel(baselines, |baseline| {
+        if caught_by.get().is_none() && baseline.fails(&[])? {
+            let _ = caught_by.set(baseline.check.clone());
+        }
+        Ok(())
+    })?;
+    Ok(caught_by.into_inner().map_or(Verdict::Missed, Verdict::Caught))
+}
+
+impl Baseline {
+    fn fails(&self, active: &[usize]) -> anyhow::Result<bool> {
+        for _ in 0..if self.check.is_real_time() { ATTEMPTS } else { 1 } {
+            if self.check.run(active, self.timeout)?.has_passed {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Search {
+    fn progress(&self) -> MutexGuard<'_, BTreeMap<usize, Progress>> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn try_check(&self, check: &Check) -> anyhow::Result<Option<Baseline>> {
+        let mut attempts = (0..ATTEMPTS).map(|_| check.run(&[], Duration::MAX));
+        let Some(outcome) = attempts.find(|it| !it.as_ref().is_ok_and(|it| !it.has_passed)) else {
+            // A test may need more than one processor.
+            ensure!(check.stage == Stage::Tests, "`{check}` fails without a mutation");
+            say!("skipped, because it fails without a mutation: {check}")?;
+            return Ok(None);
+        };
+        let outcome = outcome?;
+        let timeout = 5 * outcome.elapsed + Duration::from_secs(10);
+        let baseline = Baseline { check: check.clone(), timeout };
+        let mut open = Vec::from_iter(outcome.reached.iter().filter_map(|&id| {
+            let mut all = self.progress();
+            let progress = all.entry(id).or_default();
+            progress.caught_by.is_none().then_some((progress.survived, id))
+        }));
+        open.sort_unstable();
+        // Mutations that have survived many checks will probably survive this one, so they run together.
+        while let Some(&(survived, _)) = open.first() {
+            let size = open.len().min(survived * survived / 2 + 1);
+            self.try_group(&baseline, &Vec::from_iter(open.drain(..size).map(|it| it.1)))?;
+        }
+        Ok(Some(baseline))
+    }
+
+    /// Runs a check with all of `group`. If it fails, divides the group until single mutations remain.
+    fn try_group(&self, baseline: &Baseline, group: &[usize]) -> anyhow::Result<()> {
+        let is_open = |id: &usize| self.progress()[id].caught_by.is_none();
+        let group = Vec::from_iter(group.iter().copied().filter(is_open));
+        match group[..] {
+            [] => {}
+            _ if !baseline.fails(&group)? => {
+                group.iter().for_each(|&id| self.progress().entry(id).or_default().survived += 1);
+            }
+            [id] => {
+                self.progress().entry(id).or_default().caught_by = Some(baseline.check.clone());
+                say!("mutation {id} fails `{}`", baseline.check)?;
+            }
+            _ => group
+                .chunks(group.len().div_ceil(2))
+                .try_for_each(|it| self.try_group(baseline, it))?,
+        }
+        Ok(())
+    }
+}
+
+/// Calls `work` for each of `items`, on one thread per processor. Returns the results in the order of `items`.
+fn in_parallel<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> anyhow::Result<R> + Sync,
+) -> anyhow::Result<Vec<R>> {
+    let next = AtomicUsize::new(0);
+    let worker = |processor: usize| {
+        pin(processor);
+        let indices = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        let results = indices.map_while(|index| Some((index, work(items.get(index)?))));
+        let stop_on_error = |it: &(usize, anyhow::Result<R>)| {
+            next.fetch_max(if it.1.is_err() { items.len() } else { 0 }, Ordering::Relaxed);
+        };
+        Vec::from_iter(results.inspect(stop_on_error))
+    };
+    let results = thread::scope(|scope| {
+        let processors = 0..thread::available_parallelism().map_or(1, usize::from);
+        let workers = Vec::from_iter(processors.map(|it| scope.spawn(move || worker(it))));
+        workers.into_iter().map(|it| it.join().ok()).collect::<Option<Vec<_>>>()
+    });
+    BTreeMap::from_iter(results.context("a worker panicked")?.into_iter().flatten())
+        .into_values()
+        .collect()
+}
+
+/// Restricts the current thread and its children to one processor, so that each check uses one thread.
+fn pin(processor: usize) {
+    #[cfg(target_os = "linux")]
+    if let Ok(allowed) = rustix::thread::sched_getaffinity(None) {
+        let mut one = rustix::thread::CpuSet::new();
+        let processors = (0..rustix::thread::CpuSet::MAX_CPU).filter(|&it| allowed.is_set(it));
+        processors.skip(processor).take(1).for_each(|it| one.set(it));
+        let _ = rustix::thread::sched_setaffinity(None, &one);
+    }
+    let _ = processor;
+}
