@@ -29,6 +29,14 @@ impl Tree {
     pub fn empty() -> Self {
         Self::Directory(BTreeMap::new())
     }
+
+    /// Returns the total length of the files, in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::File(bytes) => bytes.len(),
+            Self::Directory(entries) => entries.values().map(Self::size).sum(),
+        }
+    }
 }
 
 enum Node {

@@ -116,6 +116,7 @@ impl Calls {
             machine.syncs_left =
                 Some(left.checked_sub(1).ok_or(io::Error::from_raw_os_error(EIO))?);
         }
+        machine.syncs += 1;
         machine.disk.sync(inode);
         Ok(())
     }

@@ -31,6 +31,8 @@ pub(crate) struct MachineState {
     pub(crate) sync_time_max: Duration,
     /// The time since the start of the run before which no sync completes.
     pub(crate) stalled_until: Duration,
+    /// The number of syncs that have succeeded.
+    pub(crate) syncs: u64,
     /// The number of syncs that succeed before one fails.
     pub(crate) syncs_left: Option<u32>,
     /// The time by which the wall clock is behind.
@@ -94,6 +96,7 @@ impl State {
             disk: Disk::new(),
             sync_time_max,
             stalled_until: Duration::ZERO,
+            syncs: 0,
             syncs_left: None,
             clock_lag: Duration::ZERO,
         });

@@ -162,6 +162,12 @@ impl World {
         self.0.lock().state.network.heal();
     }
 
+    /// Returns the lines that [`log`] has received since `time`.
+    pub fn log_since(&self, time: Duration) -> Vec<String> {
+        let log = &self.0.lock().state.log;
+        log[log.partition_point(|it| it.0 < time)..].iter().map(|it| it.1.clone()).collect()
+    }
+
     /// Returns the first panic of a process, if there was one.
     pub fn first_panic(&self) -> Option<String> {
         self.0.lock().state.panics.first().cloned()
@@ -257,6 +263,11 @@ impl Machine {
     /// Delays all syncs that start within `span` until its end.
     pub fn stall_disk(&self, span: Duration) {
         self.shared.lock().state.machines[self.index].stalled_until = self.shared.elapsed() + span;
+    }
+
+    /// Returns the number of syncs that have succeeded.
+    pub fn syncs(&self) -> u64 {
+        self.shared.lock().state.machines[self.index].syncs
     }
 
     /// Makes one sync fail with `EIO`, after `count` further syncs. `None` cancels the failure.

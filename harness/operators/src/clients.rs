@@ -4,6 +4,7 @@ mod connection;
 mod elections;
 mod locks;
 mod store;
+mod url;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use cluster::Rng;
 use machines::{Exit, Process};
 use platform::thread::sleep;
 
-use self::connection::Connection;
+pub(crate) use self::connection::Connection;
 pub(crate) use self::locks::TTL;
+pub(crate) use self::url::{connect as connect_by_url, url};
 use crate::program::Program;
 use crate::site::{SECOND, Site};
 
-/// The time for reading all keys.
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time for the longest check, which reads all keys.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The running applications. One keeps its connection, and one keeps connecting to any machine that runs a node. Others
 /// use the Redis port, if there is one, and the further keyspaces of `quorum`.
@@ -99,16 +101,42 @@ fn with_connection(
     site: &Arc<Site>,
     check: impl FnOnce(&Site, &Connection) -> anyhow::Result<()> + Send + 'static,
 ) -> Result<(), String> {
-    let own = Arc::clone(site);
-    let process = site.machine(0).spawn(&["check"], move || {
-        let checked = Connection::open(&own, &own.contacts(0)).and_then(|it| check(&own, &it));
-        checked
-            .map_or_else(|error| cluster::complain!("{error:#}"), |()| platform::process::exit(0));
-        1
-    });
-    let exit = process.wait(AUDIT_TIMEOUT);
-    process.kill();
-    if exit == Some(Exit::Code(0)) { Ok(()) } else { Err(process.output().trim().to_owned()) }
+    let check = |site: &Arc<Site>| check(site, &Connection::open(site, &site.contacts(0))?);
+    Application::start(site, check).finish()
+}
+
+/// A process on the clients' machine that performs a check.
+pub(crate) struct Application(Process);
+
+impl Application {
+    pub(crate) fn start(
+        site: &Arc<Site>,
+        check: impl FnOnce(&Arc<Site>) -> anyhow::Result<()> + Send + 'static,
+    ) -> Self {
+        let own = Arc::clone(site);
+        Self(site.machine(0).spawn(&["check"], move || {
+            check(&own).map_or_else(
+                |error| cluster::complain!("{error:#}"),
+                |()| platform::process::exit(0),
+            );
+            1
+        }))
+    }
+
+    /// Waits for the result of the check.
+    pub(crate) fn finish(self) -> Result<(), String> {
+        match self.0.wait(CHECK_TIMEOUT) {
+            Some(Exit::Code(0)) => Ok(()),
+            Some(_) => Err(self.0.output().trim().to_owned()),
+            None => Err("the application hangs".to_owned()),
+        }
+    }
+}
+
+impl Drop for Application {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
 }
 
 /// Checks that a new client can write.

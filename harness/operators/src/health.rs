@@ -69,6 +69,12 @@ fn is_ready_between_elections(site: &Site, host: HostId) -> bool {
 
 /// Returns the first difference from the wanted cluster.
 pub(crate) fn check(site: &Arc<Site>) -> Result<(), String> {
+    check_members(site)?;
+    clients::probe(site).map_err(|error| format!("a client cannot write: {error}"))
+}
+
+/// Like [`check`], but writes nothing.
+pub(crate) fn check_members(site: &Site) -> Result<(), String> {
     let (members, wanted) = (site.members(), site.wanted_roster());
     for &host in members.values() {
         if !is_ready_between_elections(site, host) {
@@ -88,5 +94,5 @@ pub(crate) fn check(site: &Arc<Site>) -> Result<(), String> {
             ));
         }
     }
-    clients::probe(site).map_err(|error| format!("a client cannot write: {error}"))
+    Ok(())
 }

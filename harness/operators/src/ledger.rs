@@ -28,6 +28,12 @@ struct Write {
 #[derive(Clone, Copy)]
 pub(crate) struct Floor(Option<u64>);
 
+impl Floor {
+    pub(crate) fn token(self) -> Option<u64> {
+        self.0
+    }
+}
+
 impl Ledger {
     pub(crate) fn fail(&mut self, rule: &'static str, detail: String) {
         self.failure.get_or_insert(Failure::new(rule, detail));

@@ -9,6 +9,7 @@
 //! has. A run fails if the ledger finds a lost write or a repeated token, if a procedure fails without a mistake or a
 //! fault, if a refusal names no remedy, or if the documented repairs do not make the cluster healthy.
 
+mod acceptance;
 mod certificates;
 mod clients;
 mod datacentres;
@@ -27,7 +28,9 @@ mod repair;
 mod report;
 mod run;
 mod site;
+mod socket;
 mod tables;
+mod telemetry;
 mod typing;
 
 pub use failure::Failure;

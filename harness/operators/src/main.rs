@@ -1,11 +1,11 @@
 //! `cargo xtask operators`: runs seeds of the simulated operator, and prints the failures as commands.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use clap::{Parser, ValueEnum};
 use cluster::command::{fail, say};
@@ -154,10 +154,6 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    if args.logs {
-        let format = tracing_subscriber::fmt().without_time().with_target(false).with_ansi(false);
-        format.with_writer(|| NodeLog).init();
-    }
     if let Some(bug) = args.plant
         && let Some(program) = args.program.iter().find(|&&it| !bug.applies_to(it))
     {
@@ -262,7 +258,8 @@ fn replay(args: &Args, program: Subject, seed: u64, mut report: Report) -> anyho
     if let Some(plan) = args.plan(program, seed).filter(|_| report.failure.is_some()) {
         (_, report) = operators::shrink(plan, report);
     }
-    let mut lines = [report.transcript, report.log].concat();
+    let mut lines = report.transcript;
+    lines.extend(report.log.into_iter().filter(|_| args.logs));
     lines.sort_by_key(|(time, _)| *time);
     for (time, line) in lines {
         say!("{:>8.3}  {}", time.as_secs_f64(), line.trim_end())?;
@@ -277,18 +274,4 @@ fn replay(args: &Args, program: Subject, seed: u64, mut report: Report) -> anyho
         }
     }
     Ok(report.failure.is_some())
-}
-
-/// Passes log lines to the run of the current thread.
-struct NodeLog;
-
-impl io::Write for NodeLog {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        machines::log(String::from_utf8_lossy(line));
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use cluster::Rng;
 use platform::thread::sleep;
 
-use self::connection::{Connection, Frame};
+pub(crate) use self::connection::{Connection, Frame};
 pub(crate) use self::counter::count;
 use self::model::{Call, LIFETIME, Model, Support, refusal, status};
 use crate::program::Program;

@@ -14,7 +14,7 @@ pub struct Report {
     pub failure: Option<Failure>,
     /// The operator's commands and the events between them, with their times.
     pub transcript: Vec<(Duration, String)>,
-    /// The log lines of all processes, if a subscriber passes them to [`machines::log`].
+    /// The log lines of all processes.
     pub log: Vec<(Duration, String)>,
     /// The number of mistakes that the operator made.
     pub mistakes: usize,
@@ -29,6 +29,7 @@ pub struct Report {
 impl Report {
     /// Runs `control` in a new world, and completes its report.
     pub(crate) fn of(seed: u64, control: impl FnOnce(&World) -> Self + Send + 'static) -> Self {
+        crate::telemetry::install();
         match machines::simulate(seed, control) {
             Ok(run) => {
                 Self { log: run.log, elapsed: run.elapsed, digest: run.digest, ..run.output }

@@ -14,7 +14,10 @@ use crate::operator::Operator;
 use crate::plan::{Mistake, Plan, Procedure, Step};
 use crate::report::Report;
 use crate::site::{DATA, GLANCE, SECOND, Site};
-use crate::{faults, health, procedures, repair};
+use crate::{acceptance, faults, health, procedures, repair};
+
+/// Separates the choices of the acceptance tests from those of the plan.
+const ACCEPTANCE_STREAM: u64 = 0xACCE;
 
 /// Executes `plan`.
 pub fn run(plan: &Plan) -> Report {
@@ -84,7 +87,8 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
         evidence(site)?;
     }
     clients.stop();
-    clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))
+    clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))?;
+    acceptance::perform(site, Rng::from_seed(plan.seed).fork(ACCEPTANCE_STREAM))
 }
 
 fn stalled(reason: String) -> Failure {

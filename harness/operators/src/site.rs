@@ -12,6 +12,7 @@ use platform::sync::lock;
 
 use crate::ledger::Ledger;
 use crate::program::Program;
+use crate::telemetry::{Metrics, Recorders};
 use crate::{certificates, datacentres};
 
 pub(crate) const CLUSTER: &str = "maps";
@@ -92,7 +93,10 @@ pub(crate) struct Site {
     /// Whether each start of a node finds another wall clock. Sites whose keys expire have correct clocks.
     has_wrong_clocks: bool,
     pub(crate) has_tls: bool,
+    /// Whether the applications of `dlock` use `dlock::connect` instead of `Locks`.
+    pub(crate) uses_url: bool,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
+    recorders: Recorders,
     state: Mutex<State>,
 }
 
@@ -122,7 +126,9 @@ impl Site {
             has_wrong_clocks: program != Program::Quorum && redis.is_empty() && rng.below(3) == 0,
             has_priorities: program == Program::Bully && rng.below(3) == 0,
             has_tls,
+            uses_url: program == Program::Dlock && rng.clone().fork(0).below(3) == 0,
             ledger: Arc::default(),
+            recorders: Recorders::default(),
             state: Mutex::default(),
         };
         let terminal = Host::new(world.first_machine());
@@ -275,10 +281,11 @@ impl Site {
         }
     }
 
-    fn spawn(&self, machine: &Machine, arguments: &str) -> Process {
-        let (program, name) = (self.program, self.program.to_string());
-        let words = Vec::from_iter([name.as_str()].into_iter().chain(arguments.split_whitespace()));
-        machine.spawn(&words, move || program.main())
+    /// Starts the site's program with `arguments`, which are separated by spaces.
+    pub(crate) fn spawn(&self, machine: &Machine, arguments: &str) -> Process {
+        let (program, line) = (self.program, format!("{} {arguments}", self.program));
+        let words = Vec::from_iter(line.split(' ').filter(|word| !word.is_empty()));
+        self.recorders.spawn(machine, &words, move || program.main())
     }
 
     /// Starts `PROGRAM run` without the service manager.
@@ -294,7 +301,7 @@ impl Site {
     }
 
     /// Returns the options for the certificate `name`, if the site has TLS.
-    fn tls_options(&self, machine: &Machine, name: &str) -> String {
+    pub(crate) fn tls_options(&self, machine: &Machine, name: &str) -> String {
         let paths = self.has_tls.then(|| certificates::provide(machine, name));
         paths.map_or_else(String::new, |[ca, certificate, key]| {
             format!("--tls-ca {ca} --tls-cert {certificate} --tls-key {key}")
@@ -324,9 +331,13 @@ impl Site {
 
     /// Returns the credentials of the applications, if the site has TLS.
     pub(crate) fn tls(&self) -> Result<Option<Tls>, TlsError> {
-        let paths =
-            self.has_tls.then(|| certificates::provide(&self.machine(0), certificates::WRITER));
-        paths.map(|[ca, certificate, key]| Tls::from_pem_files(ca, certificate, key)).transpose()
+        let load = |[ca, certificate, key]: [String; 3]| Tls::from_pem_files(ca, certificate, key);
+        self.application_files().map(load).transpose()
+    }
+
+    /// Returns the paths of the applications' authority, certificate and key, if the site has TLS.
+    pub(crate) fn application_files(&self) -> Option<[String; 3]> {
+        self.has_tls.then(|| certificates::provide(&self.machine(0), certificates::WRITER))
     }
 
     /// Types a command. On the machine 0, it contacts the members. On other machines, it works offline.
@@ -431,7 +442,7 @@ impl Site {
     }
 
     /// Returns the response to a request for the node's health port.
-    fn http(&self, host: HostId, request: &'static str) -> Option<String> {
+    pub(crate) fn http(&self, host: HostId, request: &'static str) -> Option<String> {
         self.world.http((self.machine(host).ip(), METRICS_PORT).into(), request, SECOND)
     }
 
@@ -439,13 +450,14 @@ impl Site {
         self.http(host, "GET /ready").is_some_and(|response| response.ends_with("yes\n"))
     }
 
+    /// Returns the metrics of the node on `host`, unless it is down.
+    pub(crate) fn metrics(&self, host: HostId) -> Option<Metrics> {
+        Some(self.recorders.complete(&self.machine(host), &self.http(host, "GET /metrics")?))
+    }
+
     /// Returns the metric `name` of the node on `host`.
     pub(crate) fn metric(&self, host: HostId, name: &str) -> Option<u64> {
-        let page = self.http(host, "GET /metrics")?;
-        let line = page
-            .lines()
-            .find(|line| line.strip_prefix(name).is_some_and(|it| it.starts_with('{')))?;
-        line.rsplit(' ').next()?.parse().ok()
+        self.metrics(host)?.get(name)
     }
 }
 

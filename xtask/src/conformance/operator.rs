@@ -18,7 +18,7 @@ pub(super) const DRILLS: [(&str, &str, &[&str]); 5] = [
     (LOCK_CLIENT, "dlock", &[LOCK_CLIENT]),
 ];
 /// The default number of seeds per program.
-pub(super) const SEEDS: u64 = 25;
+pub(super) const SEEDS: u64 = 100;
 
 pub(super) fn run(
     name: &'static str,

@@ -3,21 +3,22 @@
 use cluster::Rng;
 use cluster::call::Caller;
 
-use super::{elections, locks};
+use super::{elections, locks, url};
 use crate::program::Program;
 use crate::site::{CALL_TIMEOUT, CLUSTER, Site};
 
 /// A connection to the cluster.
-pub(super) enum Connection {
+pub(crate) enum Connection {
     Election(bully::Election),
     Candidates(Caller<bully::Elector>),
     Map(raft::program::Entries),
     Locks(dlock::Locks),
+    Url(dlock::Client),
     Store(quorum::Store),
 }
 
 impl Connection {
-    pub(super) fn open(site: &Site, contacts: &str) -> anyhow::Result<Self> {
+    pub(crate) fn open(site: &Site, contacts: &str) -> anyhow::Result<Self> {
         Ok(match site.program {
             Program::Bully if site.options.contains("--candidates") => {
                 Self::Candidates(Caller::over(site.connect(contacts)?))
@@ -32,6 +33,7 @@ impl Connection {
                 site.tls()?,
                 CALL_TIMEOUT,
             )?),
+            Program::Dlock if site.uses_url => Self::Url(url::connect(site, contacts)?),
             Program::Dlock => Self::Locks(
                 dlock::Locks::new(Caller::over(site.connect(contacts)?), "job")
                     .with_timeout(CALL_TIMEOUT),
@@ -43,27 +45,46 @@ impl Connection {
     }
 
     /// Writes `key`, or obtains a token, and records the result.
-    pub(super) fn write(&self, site: &Site, key: &str, rng: &mut Rng) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, site: &Site, key: &str, rng: &mut Rng) -> anyhow::Result<()> {
         match self {
             Self::Election(election) => elections::follow(site, election),
             Self::Candidates(caller) => elections::campaign(site, caller, rng),
             Self::Locks(locks) => locks::work(site, locks, rng),
-            Self::Map(map) => put(site, key, rng, |value| Ok(map.set(key, value.as_bytes())?)),
-            Self::Store(store) => put(site, key, rng, |value| {
+            Self::Url(client) => url::work(site, client, rng),
+            // Long values fill journal segments and TCP windows.
+            Self::Map(_) | Self::Store(_) => self.touch(site, key, 1 << rng.below(13)),
+        }
+    }
+
+    /// Makes the simplest call that needs a majority. It writes a value of `width` bytes, if the program stores keys.
+    pub(crate) fn touch(&self, site: &Site, key: &str, width: usize) -> anyhow::Result<()> {
+        match self {
+            Self::Election(election) => Ok(election.leader().wait().map(drop)?),
+            Self::Candidates(_) => anyhow::bail!("electors serve only campaigns"),
+            Self::Locks(locks) => Ok(locks
+                .release_all(&locks.try_acquire(key, Some(locks::TTL * 5)).wait()?)
+                .wait()?),
+            Self::Url(client) => {
+                Ok(client.with_ttl(locks::TTL * 5).lock(key).wait()?.release().wait()?)
+            }
+            Self::Map(map) => put(site, key, width, |value| Ok(map.set(key, value.as_bytes())?)),
+            Self::Store(store) => put(site, key, width, |value| {
                 Ok(store.put(store_key(key), value.as_bytes()).wait().map(drop)?)
             }),
         }
     }
 
     /// Reads `key` and checks the result, if the program stores keys.
-    pub(super) fn read(&self, site: &Site, key: &str) -> anyhow::Result<()> {
+    pub(crate) fn read(&self, site: &Site, key: &str) -> anyhow::Result<()> {
         let parse = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().parse().unwrap_or(0);
         let found = match self {
             Self::Map(map) => map.get(key)?.as_deref().map(parse),
             Self::Store(store) => {
                 store.get(store_key(key)).wait()?.value.as_ref().map(|it| parse(it.as_bytes()))
             }
-            Self::Election(_) | Self::Candidates(..) | Self::Locks(_) => return Ok(()),
+            Self::Election(_) | Self::Candidates(..) | Self::Locks(_) | Self::Url(_) => {
+                return Ok(());
+            }
         };
         site.ledger().read(key, found);
         Ok(())
@@ -73,12 +94,11 @@ impl Connection {
 fn put(
     site: &Site,
     key: &str,
-    rng: &mut Rng,
+    width: usize,
     put: impl FnOnce(&str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let value = site.ledger().begin_write(key);
-    // Long values fill journal segments and TCP windows.
-    put(&format!("{value:<width$}", width = 1 << rng.below(13)))?;
+    put(&format!("{value:<width$}"))?;
     site.ledger().acknowledge(key, site.world.elapsed());
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::site::{CALL_TIMEOUT, SECOND, Site};
 
 /// The longest lease that a client takes.
 pub(crate) const TTL: Duration = SECOND;
-const LOCK: &str = "job";
+pub(super) const LOCK: &str = "job";
 
 /// Acquires the lock, uses it in one of several ways, and releases it.
 pub(super) fn work(site: &Site, locks: &Locks, rng: &mut Rng) -> anyhow::Result<()> {

@@ -1,0 +1,159 @@
+//! Checks what clients and operators see while nodes are absent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use cluster::Rng;
+use platform::thread::sleep;
+
+use super::{Outcome, Tester, row};
+use crate::clients::{Application, Connection};
+use crate::program::Program;
+use crate::site::{HostId, SECOND, Site};
+
+/// The election timeout of `raft` and `dlock`, and three quarters of that of `bully`.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(750);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Absence {
+    Stop,
+    Kill,
+    Hang,
+}
+
+/// Takes the leader or any node away from under a client, and brings it back.
+pub(super) fn check(tester: &mut Tester) -> Outcome {
+    let site = tester.site.clone();
+    if site.members().len() < 3 || site.options.contains("--candidates") {
+        return Ok(());
+    }
+    let (id, host) = if tester.has_leader() && tester.rng.below(4) > 0 {
+        tester.leader()?
+    } else {
+        tester.any_member()
+    };
+    let absence = [Absence::Stop, Absence::Kill, Absence::Hang][tester.rng.index(3)];
+    // Leases and `bully` wait for their timeouts even if the connections close.
+    let is_noticed = site.program != Program::Bully && !site.options.contains("--lease-reads");
+    let pause_max = match absence {
+        Absence::Stop if site.program != Program::Bully => ELECTION_TIMEOUT,
+        Absence::Kill if is_noticed => ELECTION_TIMEOUT * 2,
+        Absence::Stop | Absence::Kill | Absence::Hang => ELECTION_TIMEOUT * 10,
+    };
+    let (is_over, rng) = (Arc::new(AtomicBool::new(false)), tester.rng.fork(0));
+    let stops = Arc::clone(&is_over);
+    let client =
+        Application::start(&site, move |site| keep_calling(site, rng, &stops, pause_max, absence));
+    sleep(SECOND);
+    let (start, process) =
+        (site.world.elapsed(), site.host(host, |it| it.process.clone()).context("no process")?);
+    site.note(format_args!("# db-{host}: {absence:?}"));
+    match absence {
+        Absence::Stop => {
+            ensure!(site.stop(host), "n{id} does not stop cleanly");
+            let elapsed = site.world.elapsed() - start;
+            ensure!(elapsed < 2 * SECOND, "n{id} takes {elapsed:?} to stop");
+            tester.expect_log(host, start, "INFO stopped", 1)?;
+        }
+        Absence::Kill => site.host(host, |it| {
+            it.is_enabled = false;
+            process.kill();
+        }),
+        Absence::Hang => process.set_frozen(true),
+    }
+    sleep(4 * SECOND);
+    is_over.store(true, Ordering::Relaxed);
+    client.finish().map_err(|it| anyhow!("after {absence:?} of n{id}: {it}"))?;
+    check_absence(tester, id, host, start, absence)?;
+    process.set_frozen(false);
+    tester.start(if absence == Absence::Hang { &[] } else { std::slice::from_ref(&host) })
+}
+
+/// Makes calls until `is_over`. A call must succeed at least every `pause_max`, and none may fail in a planned stop.
+fn keep_calling(
+    site: &Site,
+    mut rng: Rng,
+    is_over: &AtomicBool,
+    pause_max: Duration,
+    absence: Absence,
+) -> Outcome {
+    let (connection, name) =
+        (Connection::open(site, &site.contacts(0))?, format!("failover-{:x}", rng.next()));
+    let mut last = platform::now();
+    for number in 0.. {
+        match connection.touch(site, &format!("{name}-{number}"), 1) {
+            Ok(()) if is_over.load(Ordering::Relaxed) => break,
+            Ok(()) => last = platform::now(),
+            Err(error) if absence == Absence::Stop => return Err(error),
+            Err(_) => {}
+        }
+        sleep(SECOND / 20);
+        let pause = platform::since(last);
+        ensure!(pause <= pause_max, "no call has succeeded for {pause:?}");
+    }
+    Ok(())
+}
+
+/// Checks what the other nodes report about the absent node `id`.
+fn check_absence(
+    tester: &Tester,
+    id: u32,
+    absent: HostId,
+    start: Duration,
+    absence: Absence,
+) -> Outcome {
+    let site = &tester.site;
+    let table = tester.expect("status --timeout 1s", 0, &[])?;
+    let said = row(&table, &format!("n{id}"))?.join(" ");
+    ensure!(
+        absence == Absence::Hang || said.contains("refused"),
+        "`status` describes a stopped node as {said:?}"
+    );
+    for host in site.members().into_values().filter(|&it| it != absent) {
+        if absence != Absence::Hang {
+            tester.expect_log(host, start, &format!("connection lost node=n{id} "), 2)?;
+            super::same(
+                "the peers",
+                site.metric(host, "cluster_net_peers"),
+                Some(site.members().len() as u64 - 2),
+            )?;
+        }
+        if site.program == Program::Quorum {
+            super::same("the suspected nodes", site.metric(host, "cluster_suspected"), Some(1))?;
+        }
+        ensure!(site.is_ready(host), "db-{host} is not ready without n{id}");
+    }
+    Ok(())
+}
+
+/// Stops all nodes but one. Commands must fail without effect, and name the cause.
+pub(super) fn check_outage(tester: &mut Tester) -> Outcome {
+    let (site, (_, survivor)) = (tester.site.clone(), tester.any_member());
+    let stopped = Vec::from_iter(site.members().into_iter().filter(|it| it.1 != survivor));
+    if stopped.len() < 2 {
+        return Ok(());
+    }
+    stopped.iter().for_each(|it| _ = site.stop(it.1));
+    sleep(4 * SECOND);
+    let (command, code, cause) = match site.program {
+        Program::Bully => ("leader", 1, "know no leader"),
+        Program::Raft => ("transfer", 69, "know no leader"),
+        Program::Dlock => ("locks", 69, "know no leader"),
+        Program::Quorum => ("put sky blue", 69, "replicas"),
+    };
+    let output = tester.expect(&format!("{command} --timeout 2s"), code, &[cause])?;
+    for (id, _) in stopped.iter().filter(|_| site.program != Program::Quorum) {
+        let reason = output.split_once(&format!("n{id}: ")).and_then(|it| it.1.split(", n").next());
+        ensure!(
+            reason.is_some_and(|it| it.contains("refused")),
+            "`{command}` does not explain n{id}: {output}"
+        );
+    }
+    let metrics = tester.metrics(survivor)?;
+    for (name, expected) in [("up", 1), ("ready", 0), ("leader", 0), ("net_peers", 0)] {
+        super::same(name, metrics.get(&format!("cluster_{name}")), Some(expected))?;
+    }
+    tester.start(&Vec::from_iter(stopped.iter().map(|it| it.1)))
+}

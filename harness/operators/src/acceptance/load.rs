@@ -1,0 +1,87 @@
+//! Checks that a healthy cluster serves every call, without detours and without growing.
+
+use std::sync::Arc;
+
+use anyhow::ensure;
+use platform::thread;
+
+use super::{Outcome, Tester, same};
+use crate::clients::{Application, Connection};
+use crate::program::Program;
+use crate::site::{DATA, SECOND};
+
+const THREADS: u64 = 6;
+const ROUNDS: u64 = 60;
+/// The size of a value. The calls write 2.9 MB to `THREADS` keys.
+const WIDTH: usize = 8 << 10;
+/// The most by which a journal may grow. It keeps spare segments, and the entries since its last snapshot.
+const GROWTH_MAX: usize = 2 << 20;
+/// The largest `--snapshot-every` that a site has.
+const SNAPSHOT_EVERY_MAX: u64 = 128;
+/// The counters of events that need a fault.
+const TROUBLE: &str = "campaigns abdications leases_lost unavailable timeouts clock_refusals dropped messages_dropped \
+    net_unsent net_unheard impostors_ignored";
+
+pub(super) fn check(tester: &mut Tester) -> Outcome {
+    let site = tester.site.clone();
+    if site.options.contains("--candidates") {
+        return Ok(());
+    }
+    let hosts = Vec::from_iter(site.members().into_values());
+    let size = |host| site.machine(host).copy(&format!("{DATA}/journal")).map_or(0, |it| it.size());
+    let trouble = |tester: &Tester| {
+        Vec::from_iter(TROUBLE.split(' ').map(|it| (it, tester.total(&format!("cluster_{it}")))))
+    };
+    let requests = |tester: &Tester, outcome| {
+        let count = |&host| Ok(tester.metrics(host)?.labelled("cluster_requests_total", outcome));
+        hosts.iter().map(count).sum::<Outcome<u64>>()
+    };
+    let (sizes, before) = (Vec::from_iter(hosts.iter().map(|&it| size(it))), trouble(tester));
+    let (answered, redirected) = (requests(tester, "answered")?, requests(tester, "redirected")?);
+    site.note(format_args!("# {THREADS} threads make {ROUNDS} calls each"));
+    tester.apply(|site, mut rng| {
+        let (connection, name) = (Arc::new(Connection::open(site, &site.contacts(0))?), rng.next());
+        connection.touch(site, &format!("load-{name:x}"), 1)?;
+        let start = |number| {
+            let (site, connection) = (Arc::clone(site), Arc::clone(&connection));
+            let key = format!("load-{name:x}-{number}");
+            let work = move || (0..ROUNDS).try_for_each(|_| connection.touch(&site, &key, WIDTH));
+            thread::spawn("load", Box::new(work))
+        };
+        let (begun, threads) =
+            (platform::now(), (0..THREADS).map(start).collect::<Result<Vec<_>, _>>()?);
+        threads
+            .into_iter()
+            .try_for_each(|it| it.join().unwrap_or_else(|it| std::panic::resume_unwind(it)))?;
+        let mean = platform::since(begun) / ROUNDS as u32;
+        ensure!(mean < SECOND / 4, "a call takes {mean:?} on average");
+        Ok(())
+    })?;
+    same("the counters of faults", trouble(tester), before)?;
+    let answered = requests(tester, "answered")? - answered;
+    ensure!(answered >= THREADS * ROUNDS, "the nodes count {answered} answered requests");
+    let redirected = requests(tester, "redirected")? - redirected;
+    ensure!(redirected <= 2 * hosts.len() as u64, "the nodes redirect {redirected} requests");
+    if ![Program::Raft, Program::Quorum].contains(&site.program) {
+        return Ok(());
+    }
+    tester.eventually(|| {
+        // A snapshot that began during the load may have outlasted it, so further entries must cause another one.
+        let trickle = Application::start(&site, |site| {
+            let (connection, key) = (
+                Connection::open(site, &site.contacts(0))?,
+                format!("trickle-{:x}", platform::random()),
+            );
+            (0..SNAPSHOT_EVERY_MAX).try_for_each(|_| connection.touch(site, &key, 1))
+        });
+        trickle.finish().map_err(anyhow::Error::msg)?;
+        hosts.iter().zip(&sizes).try_for_each(|(&host, &before)| {
+            let after = size(host);
+            ensure!(
+                after <= before + GROWTH_MAX,
+                "the journal on db-{host} grows from {before} to {after} bytes"
+            );
+            Ok(())
+        })
+    })
+}

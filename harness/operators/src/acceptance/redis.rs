@@ -1,0 +1,166 @@
+//! Checks the Redis commands that involve all keys or the passage of time.
+
+use std::collections::BTreeSet;
+
+use anyhow::{bail, ensure};
+use cluster::Rng;
+use platform::thread::sleep;
+
+use super::{Outcome, Tester, same};
+use crate::program::Program;
+use crate::redis::{Connection, Frame};
+use crate::site::{SECOND, Site};
+
+/// Commands of `raft`, with the beginnings of their replies. `KEY` stands for a new key.
+const TRANSCRIPT: &[(&str, &str)] = &[
+    ("SET KEY 5 EX 100", "OK"),
+    ("EXPIRE KEY 50 GT", "0"),
+    ("EXPIRE KEY 200 GT", "1"),
+    ("EXPIRE KEY 300 LT", "0"),
+    ("EXPIRE KEY 150 LT", "1"),
+    ("EXPIREAT KEY 4000000000", "1"),
+    ("EXPIRETIME KEY", "4000000000"),
+    ("SET KEY 6 PXAT 4100000000500", "OK"),
+    ("PEXPIRETIME KEY", "4100000000500"),
+    ("GETEX KEY EXAT 4200000000", "6"),
+    ("EXPIRETIME KEY", "4200000000"),
+    ("PERSIST KEY", "1"),
+    ("EXPIRE KEY 100 GT", "0"),
+    ("EXPIRE KEY 100 LT", "1"),
+    ("GETSET KEY 9223372036854775807", "6"),
+    ("INCR KEY", "ERR increment or decrement would overflow"),
+    ("SET KEY 1e2", "OK"),
+    ("INCRBYFLOAT KEY -0.25", "99.75"),
+    ("INCRBYFLOAT KEY inf", "ERR"),
+    ("GETRANGE KEY -2 -1", "75"),
+    ("SETRANGE KEY 100000000 x", "ERR"),
+    ("EVAL return(redis.call('DBSIZE')) 0", "ERR"),
+    ("EVALSHA 0000000000000000000000000000000000000000 0", "NOSCRIPT"),
+    ("EVAL return(1) 2 KEY", "ERR"),
+    ("EVAL return(redis.call('GET',ARGV[1])) 0 KEY", "99.75"),
+    ("SCRIPT LOAD return(1)", "930269f31393d0be681588b6ab08dccee7d6bb67"),
+    ("SCRIPT FLUSH", "OK"),
+    ("UNLINK KEY", "1"),
+];
+
+struct Client(Connection);
+
+impl Client {
+    /// Sends `commands` as a pipeline, and returns the texts in their replies.
+    fn call(&mut self, commands: impl IntoIterator<Item = String>) -> Outcome<Vec<String>> {
+        Ok(self.0.call(&Vec::from_iter(commands))?.into_iter().flat_map(texts).collect())
+    }
+
+    fn ask(&mut self, command: &str) -> Outcome<Vec<String>> {
+        self.call([command.to_owned()])
+    }
+
+    fn size(&mut self) -> Outcome<usize> {
+        Ok(self.ask("DBSIZE")?[0].parse()?)
+    }
+
+    fn scan(&mut self, options: &str) -> Outcome<BTreeSet<String>> {
+        let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+        for _ in 0..10_000 {
+            let mut page = self.ask(&format!("SCAN {cursor} {options}"))?;
+            cursor = page.remove(0);
+            found.extend(page);
+            if cursor == "0" {
+                return Ok(found);
+            }
+        }
+        bail!("SCAN does not end")
+    }
+}
+
+fn texts(reply: Frame) -> Vec<String> {
+    match reply {
+        Frame::SimpleString(text) | Frame::BulkString(text) => {
+            vec![String::from_utf8_lossy(&text).into()]
+        }
+        Frame::Error(text) => vec![text],
+        Frame::Integer(number) => vec![number.to_string()],
+        Frame::Array(parts) => parts.into_iter().flat_map(texts).collect(),
+        Frame::Null => vec!["nil".to_owned()],
+    }
+}
+
+pub(super) fn check(tester: &mut Tester) -> Outcome {
+    let (_, host) = tester.any_member();
+    tester.site.note(format_args!("# a Redis client uses db-{host}"));
+    tester.apply(move |site, mut rng| {
+        let mut client = Client(Connection::open(site, host)?);
+        check_listings(&mut client, &mut rng)?;
+        match site.program {
+            Program::Raft => check_map(site, &mut client, &mut rng),
+            _ => check_levels(&mut client),
+        }
+    })
+}
+
+/// Writes many keys, of which some expire, and deletes the others.
+fn check_listings(client: &mut Client, rng: &mut Rng) -> Outcome {
+    let (prefix, before) = (format!("many-{:x}-", rng.next()), client.size()?);
+    let keys = Vec::from_iter((0..rng.within(20..=90)).map(|it| format!("{prefix}{it:02}")));
+    let (brief, lasting) = keys.split_at(keys.len() / 3);
+    let set =
+        |key: &String| format!("SET {key} {key}{}", if brief.contains(key) { " EX 6" } else { "" });
+    same("the replies to SET", client.call(keys.iter().map(set))?, vec!["OK"; keys.len()])?;
+    same("MGET", client.ask(&format!("MGET {}", keys.join(" ")))?, &keys[..])?;
+    same("DBSIZE", client.size()?, before + keys.len())?;
+    sleep(7 * SECOND);
+    same("DBSIZE after the expiry", client.size()?, before + lasting.len())?;
+    let count = 1 << rng.below(8);
+    let found = client.scan(&format!("MATCH {prefix}[0-9]? COUNT {count} TYPE string"))?;
+    same("SCAN", Vec::from_iter(found), lasting)?;
+    same("SCAN for lists", client.scan("TYPE list")?.len(), 0)?;
+    same("KEYS", client.ask("KEYS *")?.len(), before + lasting.len())?;
+    same("DEL", client.ask(&format!("DEL {}", keys.join(" ")))?, [lasting.len().to_string()])?;
+    same("DBSIZE after DEL", client.size()?, before)
+}
+
+fn check_map(site: &Site, client: &mut Client, rng: &mut Rng) -> Outcome {
+    let key = format!("typed-{:x}", rng.next());
+    for (command, expected) in TRANSCRIPT {
+        let reply = client.ask(&command.replace("KEY", &key))?.concat();
+        ensure!(
+            reply.starts_with(expected),
+            "`{command}` returns {reply:?}, expected {expected:?}"
+        );
+    }
+    let random = client.ask("RANDOMKEY")?.concat();
+    same(
+        "the existence of a random key",
+        client.ask(&format!("EXISTS {random}"))?,
+        [u8::from(client.size()? > 0).to_string()],
+    )?;
+    // A flush must also abort the transactions that watch a key.
+    site.ledger().start_over();
+    let commands = [
+        &format!("SET {key} x"),
+        &format!("WATCH {key}"),
+        "FLUSHALL",
+        "MULTI",
+        "DBSIZE",
+        "EXEC",
+        "DBSIZE",
+    ];
+    same(
+        "a flush",
+        client.call(commands.map(str::to_owned))?,
+        ["OK", "OK", "OK", "OK", "QUEUED", "nil", "0"],
+    )
+}
+
+fn check_levels(client: &mut Client) -> Outcome {
+    for (level, guarantee) in [("ONE", "convergent"), ("DEFAULT", "")] {
+        same("CONSISTENCY", client.ask(&format!("CONSISTENCY {level}"))?, ["OK"])?;
+        let reply = client.ask("CONSISTENCY")?.join(" ").to_lowercase();
+        ensure!(reply.contains(guarantee), "the level {level} is described as {reply:?}");
+    }
+    for command in ["SCAN 123456789", "APPEND any x", "FLUSHALL", "CONSISTENCY MOST"] {
+        let reply = client.ask(command)?.concat();
+        ensure!(reply.starts_with("ERR"), "`{command}` returns {reply:?}");
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Checks how a node handles connections that are no clients, and certificates that it cannot use.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+
+use anyhow::{Context, ensure};
+use cluster::net::Limits;
+use machines::Tree;
+
+use super::{Outcome, Tester, same};
+use crate::site::{CLUSTER, SECOND};
+use crate::socket::Socket;
+
+/// The first bytes of a load balancer's check, a Redis client, a TLS client and an SSH client.
+const GREETINGS: [&[u8]; 4] = [
+    b"GET / HTTP/1.1\r\nHost: maps\r\n\r\n",
+    b"*2\r\n$4\r\nPING\r\n$5\r\nhello\r\n",
+    b"\x16\x03\x01\x00\x10\x01\x00\x00\x0c\x03\x03aaaaaaaaaa",
+    b"SSH-2.0-OpenSSH_9.2p1 Debian\r\n",
+];
+
+/// Connects like a port scanner. The node must close and count each connection, and warn without flooding its log.
+pub(super) fn check(tester: &mut Tester) -> Outcome {
+    let (site, (_, host)) = (tester.site.clone(), tester.any_member());
+    let address = SocketAddr::new(site.machine(host).ip(), site.host(host, |it| it.port));
+    let counts = |tester: &Tester| {
+        let samples =
+            tester.metrics(host)?.0.into_iter().filter(|it| it.name.contains("_refused_"));
+        let (silent, others): (Vec<_>, _) = samples.partition(|it| it.name.ends_with("silent"));
+        anyhow::Ok([silent, others].map(|all| all.iter().map(|it| it.value).sum::<u64>()))
+    };
+    // The connections of an earlier test may still be on their way.
+    platform::thread::sleep(SECOND);
+    let ([silent, others], start) = (counts(tester)?, site.world.elapsed());
+    let (listeners, talkers) = (tester.rng.within(1..=3), tester.rng.within(4..=12));
+    site.note(format_args!("# {} strangers connect to db-{host}", listeners + talkers));
+    tester.apply(move |_, mut rng| {
+        let (begun, timeout) = (platform::now(), Limits::default().greeting_timeout);
+        let connect = |_| Socket::connect(address, begun + SECOND);
+        let waiting = (0..listeners).map(connect).collect::<Result<Vec<_>, _>>()?;
+        for _ in 0..talkers {
+            let mut socket = Socket::connect(address, platform::now() + SECOND)?;
+            socket.send(GREETINGS[rng.index(GREETINGS.len())], platform::now() + SECOND)?;
+            await_end(socket, platform::now() + SECOND).context("another protocol")?;
+        }
+        for socket in waiting {
+            await_end(socket, begun + timeout + SECOND).context("a silent connection")?;
+            ensure!(platform::since(begun) >= timeout, "a handshake times out early");
+        }
+        Ok(())
+    })?;
+    same("the refusals", counts(tester)?, [silent + listeners, others + talkers])?;
+    let warnings = tester.log(host, start);
+    ensure!((1..=4).contains(&warnings.len()), "db-{host} logs {warnings:?}");
+    Ok(())
+}
+
+fn await_end(mut socket: Socket, deadline: std::time::Instant) -> Outcome {
+    let mut attempts = std::iter::repeat_with(|| socket.receive(&mut Vec::new(), deadline));
+    let end = attempts.find_map(Result::err).map(|it| it.kind());
+    ensure!(end != Some(ErrorKind::TimedOut), "the node keeps the connection open");
+    Ok(())
+}
+
+/// Damages a node's certificate file. The node must keep serving, and report the problem until it is repaired.
+pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
+    let (site, (id, host)) = (tester.site.clone(), tester.any_member());
+    let path = format!("/n{id}.{CLUSTER}.{}", ["pem", "key"][tester.rng.index(2)]);
+    let Some(Tree::File(intact)) = site.machine(host).copy(&path) else {
+        anyhow::bail!("{path} is missing")
+    };
+    let start = site.world.elapsed();
+    let damaged = [None, Some(Vec::new()), Some(intact[..intact.len() / 2].to_vec())];
+    let damaged = damaged[tester.rng.index(damaged.len())].clone();
+    // An editor on Windows saves the repaired file.
+    let text = String::from_utf8(intact)?.replace('\n', "\r\n");
+    let repaired = match tester.rng.below(2) {
+        0 => format!("\u{feff}{text}").into_bytes(),
+        _ => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    };
+    let code = u8::from(site.program == crate::Program::Bully && !tester.has_leader());
+    for (contents, has_failed) in [(damaged, 1), (Some(repaired), 0)] {
+        site.note(format_args!(
+            "# {path} on db-{host} is {}",
+            ["repaired", "damaged"][has_failed as usize]
+        ));
+        site.machine(host).put(&path, contents.map(Tree::File).as_ref());
+        let table = tester.expect("status", code, &[])?;
+        ensure!(!table.contains("certificate"), "`status` prints {table:?}");
+        let metrics = tester.metrics(host)?;
+        same(
+            "the failure to reload",
+            metrics.get("cluster_certificate_reload_failed"),
+            Some(has_failed),
+        )?;
+        let expiry = metrics.get("cluster_certificate_expiry_timestamp_seconds").unwrap_or(0);
+        let now = platform::wall_clock().duration_since(std::time::UNIX_EPOCH)?.as_secs();
+        ensure!(expiry > now, "the certificate expires at {expiry}");
+    }
+    tester.expect_log(host, start, &path, 2)?;
+    ensure!(
+        !tester.log(host, Default::default()).concat().contains("expires soon"),
+        "a valid certificate causes a warning"
+    );
+    // The simulated operator reads this file again if it is drawn twice.
+    Ok(site.machine(host).put(&path, Some(&Tree::File(text.replace("\r\n", "\n").into()))))
+}
