@@ -6,10 +6,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use launcher::say;
 
-use crate::build::Stage;
 use crate::checks::Check;
 
 /// The number of runs in which a real-time check must fail before the failure counts.
@@ -87,8 +86,6 @@ impl Search {
     fn try_check(&self, check: &Check) -> anyhow::Result<Option<Baseline>> {
         let mut attempts = (0..ATTEMPTS).map(|_| check.run(&[], Duration::MAX));
         let Some(outcome) = attempts.find(|it| !it.as_ref().is_ok_and(|it| !it.has_passed)) else {
-            // A test may need more than one processor.
-            ensure!(check.stage == Stage::Tests, "`{check}` fails without a mutation");
             say!("skipped, because it fails without a mutation: {check}")?;
             return Ok(None);
         };

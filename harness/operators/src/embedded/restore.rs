@@ -74,7 +74,7 @@ fn restore_damaged(settings: Settings, _: &Arc<History>) -> anyhow::Result<()> {
 fn start_regardless(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
     // A restore that has left at most a lock file is indistinguishable from a skipped restore.
     let mut files = settings.ids().flat_map(|id| fs::list(&directory(id))).flatten();
-    if files.all(|(name, _)| name == "lock") {
+    if files.all(|(name, _)| name == "passport.lock") {
         return Ok(());
     }
     let (config, listed) = (settings.durable(), settings.nodes as u32);
