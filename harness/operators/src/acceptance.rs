@@ -6,10 +6,12 @@
 
 mod catalogue;
 mod commands;
+mod disks;
 mod failover;
 mod idle;
 mod load;
 mod locks;
+mod map;
 mod members;
 mod redis;
 mod store;
@@ -44,8 +46,8 @@ const IDLE: Test = ("an idle cluster is not at rest", idle::check);
 
 /// Returns the tests that apply to `site`. A test with several variants appears several times.
 fn tests(site: &Site) -> Vec<Test> {
-    let [is_dlock, is_quorum] =
-        [Program::Dlock, Program::Quorum].map(|it| usize::from(site.program == it));
+    let [is_raft, is_dlock, is_quorum] =
+        [Program::Raft, Program::Dlock, Program::Quorum].map(|it| usize::from(site.program == it));
     let [has_redis, has_tls] = [site.options.contains("--redis"), site.has_tls].map(usize::from);
     let weighted: [(usize, Test); _] = [
         (1, ("a command misbehaves", commands::check)),
@@ -54,6 +56,12 @@ fn tests(site: &Site) -> Vec<Test> {
         (1, ("an outage is reported wrongly", failover::check_outage)),
         (1, ("a change of the members misbehaves", members::check)),
         (1, ("the cluster misbehaves under load", load::check)),
+        (1, ("a lost disk is handled wrongly", disks::check)),
+        (
+            is_raft + 2 * is_raft * has_redis,
+            ("a pause of followers is handled wrongly", map::check),
+        ),
+        (2 * is_raft * has_redis, ("a wrong clock changes the expiry", map::check_clocks)),
         (3 * is_dlock, ("a lock misbehaves", locks::check)),
         (is_quorum, ("the store miscounts", store::check)),
         (is_quorum, ("concurrent writes misbehave", store::check_contention)),

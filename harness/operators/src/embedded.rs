@@ -5,6 +5,7 @@
 
 mod application;
 mod clients;
+mod divergence;
 mod history;
 mod list;
 mod restore;
@@ -54,6 +55,11 @@ fn supervise(world: &World, history: &Arc<History>, mut rng: Rng) -> Result<(), 
         }
         supervisor.complete(&process)?;
         supervisor.sometimes_cut_power(&mut rng);
+    }
+    if settings.kind == Kind::DurableServers && settings.nodes >= 3 {
+        supervisor.complete(
+            &supervisor.spawn("the application with a changed state", divergence::main),
+        )?;
     }
     Ok(())
 }

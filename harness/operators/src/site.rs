@@ -377,7 +377,7 @@ impl Site {
         self.finish(&self.begin(host, command))
     }
 
-    fn set_clock_lag(&self, host: HostId, lag: Duration) {
+    pub(crate) fn set_clock_lag(&self, host: HostId, lag: Duration) {
         self.note(format_args!("# the clock of db-{host} is {lag:?} behind"));
         self.machine(host).set_clock_lag(lag);
     }

@@ -49,6 +49,8 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     sleep(SECOND);
     let (start, process) =
         (site.world.elapsed(), site.host(host, |it| it.process.clone()).context("no process")?);
+    let (has_led, elections) =
+        (site.metric(host, "cluster_leader") == Some(1), election_counts(&site, host));
     site.note(format_args!("# db-{host}: {absence:?}"));
     match absence {
         Absence::Stop => {
@@ -66,9 +68,48 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     sleep(4 * SECOND);
     is_over.store(true, Ordering::Relaxed);
     client.finish().map_err(|it| anyhow!("after {absence:?} of n{id}: {it}"))?;
+    for (before, after) in elections.into_iter().zip(election_counts(&site, host)) {
+        ensure!((after.1 > before.1) == has_led, "{before:?} becomes {}", after.1);
+    }
     check_absence(tester, id, host, start, absence)?;
     process.set_frozen(false);
-    tester.start(if absence == Absence::Hang { &[] } else { std::slice::from_ref(&host) })
+    if absence != Absence::Hang {
+        check_return(tester, host)?;
+    }
+    tester.start(&[])
+}
+
+/// Returns the counters that every election raises, summed over the members other than the one on `absent`.
+fn election_counts(site: &Site, absent: HostId) -> Vec<(&'static str, u64)> {
+    let names: &[_] = match site.program {
+        Program::Bully => {
+            &["cluster_campaigns", "cluster_grants", "cluster_reigns", "cluster_epoch"]
+        }
+        Program::Raft | Program::Dlock => {
+            &["cluster_campaigns", "cluster_leaderships", "cluster_term"]
+        }
+        Program::Quorum => &[],
+    };
+    let others = Vec::from_iter(
+        site.members().into_values().filter(|&it| it != absent).filter_map(|it| site.metrics(it)),
+    );
+    names.iter().map(|&name| (name, others.iter().filter_map(|it| it.get(name)).sum())).collect()
+}
+
+/// Starts the node on `host` again. It must not be ready before it has applied the entries that it has missed.
+fn check_return(tester: &Tester, host: HostId) -> Outcome {
+    let site = &tester.site;
+    let missed =
+        site.members().into_values().filter_map(|it| site.metric(it, "cluster_committed")).min();
+    site.start(host, &site.host(host, |it| it.line.clone()));
+    let deadline = site.world.elapsed() + 10 * SECOND;
+    while !site.is_ready(host) {
+        ensure!(site.world.elapsed() < deadline, "db-{host} does not become ready");
+        sleep(SECOND / 200);
+    }
+    let applied = site.metric(host, "cluster_applied");
+    ensure!(applied >= missed, "db-{host} is ready at the index {applied:?}, before {missed:?}");
+    Ok(())
 }
 
 /// Makes calls until `is_over`. A call must succeed at least every `pause_max`, and none may fail in a planned stop.

@@ -80,7 +80,7 @@ fn check_queue(site: &Site, mut rng: Rng) -> Outcome {
     first.release(&granted).wait()?;
     let last = second_turn.wait()?;
     ensure!(
-        platform::since(released) < SLACK,
+        platform::since(released) < SLACK / 2,
         "a released lock passes on after {:?}",
         platform::since(released)
     );
@@ -114,7 +114,7 @@ fn check_both_clients(site: &Site) -> Outcome {
     guard.release().wait()?;
     let guard = waiter.wait()?;
     ensure!(
-        platform::since(released) < SLACK,
+        platform::since(released) < SLACK / 2,
         "a released lock passes on after {:?}",
         platform::since(released)
     );

@@ -9,7 +9,7 @@ use platform::thread::sleep;
 use super::{Outcome, Tester, same};
 use crate::program::Program;
 use crate::redis::{Connection, Frame};
-use crate::site::{SECOND, Site};
+use crate::site::{HostId, SECOND, Site};
 
 /// Commands of `raft`, with the beginnings of their replies. `KEY` stands for a new key.
 const TRANSCRIPT: &[(&str, &str)] = &[
@@ -38,20 +38,30 @@ const TRANSCRIPT: &[(&str, &str)] = &[
     ("EVALSHA 0000000000000000000000000000000000000000 0", "NOSCRIPT"),
     ("EVAL return(1) 2 KEY", "ERR"),
     ("EVAL return(redis.call('GET',ARGV[1])) 0 KEY", "99.75"),
+    ("EVAL return(redis.call('ECHO',redis.call('PING').ok)) 0", "PONG"),
+    ("EVAL return(redis.call('SELECT',1)) 0", "ERR DB index"),
+    ("EVAL return(redis.call('NOTHING')) 0", "ERR Unknown Redis command"),
+    ("EVAL return(redis.call('GET')) 0", "ERR Wrong number"),
+    ("EVAL redis.call('SET',KEYS[1],'kept');return(redis.error_reply('MINE')) 1 KEY", "ERR MINE"),
+    ("GET KEY", "kept"),
     ("SCRIPT LOAD return(1)", "930269f31393d0be681588b6ab08dccee7d6bb67"),
     ("SCRIPT FLUSH", "OK"),
     ("UNLINK KEY", "1"),
 ];
 
-struct Client(Connection);
+pub(super) struct Client(Connection);
 
 impl Client {
+    pub(super) fn open(site: &Site, host: HostId) -> Outcome<Self> {
+        Ok(Self(Connection::open(site, host)?))
+    }
+
     /// Sends `commands` as a pipeline, and returns the texts in their replies.
     fn call(&mut self, commands: impl IntoIterator<Item = String>) -> Outcome<Vec<String>> {
         Ok(self.0.call(&Vec::from_iter(commands))?.into_iter().flat_map(texts).collect())
     }
 
-    fn ask(&mut self, command: &str) -> Outcome<Vec<String>> {
+    pub(super) fn ask(&mut self, command: &str) -> Outcome<Vec<String>> {
         self.call([command.to_owned()])
     }
 
@@ -89,7 +99,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     let (_, host) = tester.any_member();
     tester.site.note(format_args!("# a Redis client uses db-{host}"));
     tester.apply(move |site, mut rng| {
-        let mut client = Client(Connection::open(site, host)?);
+        let mut client = Client::open(site, host)?;
         check_listings(&mut client, &mut rng)?;
         match site.program {
             Program::Raft => check_map(site, &mut client, &mut rng),
@@ -122,7 +132,7 @@ fn check_listings(client: &mut Client, rng: &mut Rng) -> Outcome {
 fn check_map(site: &Site, client: &mut Client, rng: &mut Rng) -> Outcome {
     let key = format!("typed-{:x}", rng.next());
     for (command, expected) in TRANSCRIPT {
-        let reply = client.ask(&command.replace("KEY", &key))?.concat();
+        let reply = client.ask(&command.replace(" KEY", &format!(" {key}")))?.concat();
         ensure!(
             reply.starts_with(expected),
             "`{command}` returns {reply:?}, expected {expected:?}"

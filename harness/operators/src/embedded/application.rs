@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use cluster::call::Call;
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, DiskFault, Events, Fault, LeadershipChanges, LinkFault, Node, NodeId, Rng};
@@ -72,7 +72,9 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
         }
     };
     Call::run(shutdown).wait();
-    ensure!(events.wait_for(SECOND).is_some(), "the stream of events outlives the nodes");
+    let count = events.wait_for(SECOND).context("the stream of events outlives the nodes")?;
+    // A single node leads before the subscription begins.
+    ensure!(count > 0 || nodes == 1, "an election has caused no event");
     Ok(())
 }
 
@@ -140,13 +142,15 @@ fn draw_fault(members: &[NodeId], rng: &mut Rng) -> (Fault, Vec<Fault>) {
     }
 }
 
-/// Checks the leaders in `events`. `untag` returns an event's group.
+/// Checks the leaders in `events`. `untag` returns an event's group. Returns the number of events.
 async fn follow_events<E>(
     history: Arc<History>,
     mut events: Events<E>,
     untag: fn(E) -> (usize, Event),
-) {
+) -> usize {
+    let mut count = 0;
     while let Some(emitted) = events.next().await {
+        count += 1;
         let Ok(emitted) = emitted else { continue };
         match untag(emitted.event) {
             (group, Event::ElectedLeader { term }) => {
@@ -156,6 +160,7 @@ async fn follow_events<E>(
             _ => {}
         }
     }
+    count
 }
 
 async fn follow_states(history: Arc<History>, mut states: LeadershipChanges) {

@@ -71,6 +71,18 @@ impl StoredList {
         Ok(opened)
     }
 
+    /// Changes the first number in the file in `directory`. Returns `false` if there is none.
+    pub(super) fn corrupt(directory: &Path) -> anyhow::Result<bool> {
+        let mut stored =
+            Self::open(directory.to_owned(), false).map_err(anyhow::Error::from_boxed)?;
+        let (Some(number), Some(applied)) = (stored.list.0.first_mut(), stored.applied.clone())
+        else {
+            return Ok(false);
+        };
+        *number ^= 1;
+        stored.commit(&applied).map_err(anyhow::Error::from_boxed).map(|()| true)
+    }
+
     fn publish(&self, index: LogIndex) {
         if let Some(published) = &self.published {
             *lock(&published.0) = (index, self.list.0.clone());

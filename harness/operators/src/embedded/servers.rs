@@ -14,7 +14,7 @@ use super::clients;
 use super::history::History;
 use super::serving::{Arguments, Member, Serve, directory};
 use super::settings::{Kind, Settings};
-use crate::site::{GLANCE, SECOND};
+use crate::site::{DATA, GLANCE, SECOND};
 
 /// The time within which a joining node must become a voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,6 +35,33 @@ pub(super) fn run(
     result
 }
 
+/// Starts the node `id`. The first node founds the cluster, and joins it only after the loss of its disk.
+pub(super) fn start<C: Serve>(
+    config: &C,
+    settings: Settings,
+    id: NodeId,
+) -> anyhow::Result<Member<C>> {
+    let listed =
+        if settings.kind == Kind::RestoredServers { settings.nodes as u32 } else { id.get() };
+    let seed = match id.get() {
+        1 => has_lost_disk(id).then_some(2),
+        _ => Some(1),
+    };
+    config.serve(Arguments { id, listed, seed }).with_context(|| format!("cannot start {id}"))
+}
+
+pub(super) fn lose_disk(id: NodeId, rng: &mut Rng) -> std::io::Result<()> {
+    // Unlike a deletion, a rename leaves no partial directory if the application is killed.
+    let path = directory(id);
+    fs::rename(&path, &path.with_extension(rng.next().to_string()))?;
+    fs::sync_dir(fs::parent(&path))
+}
+
+fn has_lost_disk(id: NodeId) -> bool {
+    let mut names = fs::list(DATA.as_ref()).into_iter().flatten();
+    names.any(|(name, _)| name.to_string_lossy().starts_with(&format!("{}.", id.get())))
+}
+
 fn operate(
     config: &impl Serve,
     settings: Settings,
@@ -42,11 +69,7 @@ fn operate(
     history: &Arc<History>,
 ) -> anyhow::Result<()> {
     let (mut rng, count) = (Rng::from_seed(platform::random()), settings.nodes);
-    let start = |id: NodeId| {
-        let listed = if settings.kind == Kind::RestoredServers { count as u32 } else { id.get() };
-        let arguments = Arguments { id, listed, joins: id.get() > 1 };
-        config.serve(arguments).with_context(|| format!("cannot start {id}"))
-    };
+    let start = |id| start(config, settings, id);
     // A node without data starts last, because its start waits for a majority of the others.
     let mut ids = Vec::from_iter(settings.ids());
     ids.sort_by_key(|&id| !fs::exists(&directory(id).join("journal")));
@@ -58,7 +81,7 @@ fn operate(
         }
         let place = rng.index(count);
         let id = nodes[place].server.id();
-        let loses_disk = count >= 3 && id.get() > 1 && rng.below(4) == 0;
+        let loses_disk = count >= 3 && rng.below(4) == 0;
         if loses_disk {
             // The cluster survives this loss only if all nodes have their votes.
             settle(&nodes, calls, history)?;
@@ -71,10 +94,7 @@ fn operate(
         }
         if loses_disk {
             history.note(format_args!("{id} loses its disk"));
-            // Unlike a deletion, a rename leaves no partial directory if the application is killed.
-            let path = directory(id);
-            fs::rename(&path, &path.with_extension(rng.next().to_string()))?;
-            fs::sync_dir(fs::parent(&path))?;
+            lose_disk(id, &mut rng)?;
         }
         sleep(rng.span(Duration::ZERO..=2 * SECOND));
         nodes.push(start(id)?);
@@ -83,7 +103,7 @@ fn operate(
 }
 
 /// Waits for the calls and the joins to end, and checks the data and the health of all nodes.
-fn settle(
+pub(super) fn settle(
     nodes: &[Member<impl Serve>],
     calls: &mut Vec<Call<()>>,
     history: &History,
@@ -93,7 +113,7 @@ fn settle(
     // A call to a specific node fails at once until the client has reconnected.
     sleep(2 * Limits::default().rest_max);
     nodes.iter().try_for_each(|it| clients::audit(history, &it.handles))?;
-    nodes.iter().try_for_each(check_health)
+    nodes.iter().try_for_each(|it| check_health(it, nodes.len()))
 }
 
 /// Waits until `member` votes in all groups.
@@ -109,11 +129,17 @@ fn await_vote(member: &Member<impl Serve>) -> anyhow::Result<()> {
 }
 
 /// Checks that a voter which has caught up reports itself as healthy.
-fn check_health(member: &Member<impl Serve>) -> anyhow::Result<()> {
+fn check_health(member: &Member<impl Serve>, count: usize) -> anyhow::Result<()> {
     let (id, server) = (member.server.id(), &member.server);
     if let Some(problem) = server.problem() {
         bail!("{id} serves reads, but reports a problem: {problem}");
     }
+    ensure!(server.nodes().len() == count, "{id} lists {:?}", server.nodes());
+    let traffic = server.traffic();
+    ensure!(
+        traffic.contains(&("net-peers".to_owned(), count as u64 - 1)),
+        "{id} reports {traffic:?}"
+    );
     let gauges = server.gauges().with_context(|| format!("{id} reports no gauges"))?;
     for name in [cluster::DISK_REPLACED, cluster::CATCHING_UP] {
         ensure!(

@@ -36,8 +36,8 @@ pub(super) struct Arguments {
     pub(super) id: NodeId,
     /// The server's list has the nodes from 1 to this id.
     pub(super) listed: u32,
-    /// Whether the server joins through the first node.
-    pub(super) joins: bool,
+    /// The node through which the server joins.
+    pub(super) seed: Option<u32>,
 }
 
 impl Arguments {
@@ -46,7 +46,7 @@ impl Arguments {
     }
 
     fn configure<N: NetNode>(self, builder: net::Builder<N>) -> net::Builder<N> {
-        if self.joins { builder.join(address(1)) } else { builder }.insecurely()
+        self.seed.map(address).into_iter().fold(builder, net::Builder::join).insecurely()
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) struct Settings {
     pending_max: usize,
     sessions_max: u32,
     /// Whether a durable machine behaves like the one on SQLite.
-    uses_stamps: bool,
+    pub(super) uses_stamps: bool,
 }
 
 impl Settings {

@@ -124,6 +124,15 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
             &format!("restore --data {DATA} --id {id} --voters {} {BACKUP}", site.member_ids()),
         )?;
         let lineage = printed.trim().rsplit_once("--lineage ").map(|it| it.1);
+        if !operator.has_erred {
+            let hint = |it: &(_, _)| printed.contains(&format!("--id {} --lineage", it.0));
+            let hinted = Vec::from_iter(members.iter().copied().filter(hint));
+            site.ledger().compare(
+                "the nodes for which `restore` prints a command",
+                &hinted[..],
+                &members[1..],
+            );
+        }
         // Nodes in empty directories cannot know that the operator meant to restore a backup.
         if lineage.is_none() && site.machine(host).copy(&format!("{DATA}/lineage")).is_none() {
             return Err("the restore has not written anything".to_owned());
@@ -171,7 +180,9 @@ pub(super) fn excise(operator: &mut Operator, clients: &mut Clients) -> Result<(
         let command = format!("recover --data {DATA} --id {id} --nodes {all} --skip {index}");
         operator.rehearse(host, &command);
         let outcome = site.run(host, &command);
-        if !outcome.is_success() && !outcome.output.contains("there is no entry") {
+        let report =
+            if outcome.is_success() { "deleted the entry at" } else { "there is no entry" };
+        if !outcome.output.contains(report) || !outcome.output.contains(&format!("i{index}")) {
             site.ledger().fail("a command cannot be completed", outcome.output);
         }
     }

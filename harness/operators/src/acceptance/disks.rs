@@ -1,0 +1,89 @@
+//! Checks how a node notices the loss of its files, and what it reports until it has been replaced.
+
+use anyhow::{Context, bail, ensure};
+use machines::{Exit, Tree};
+use platform::thread::sleep;
+
+use super::{Outcome, Tester, same};
+use crate::clients;
+use crate::program::Program;
+use crate::site::{DATA, HostId, Id, SECOND};
+
+/// "Deleted files" and "A lost machine"
+pub(super) fn check(tester: &mut Tester) -> Outcome {
+    let (site, (id, host)) = (tester.site.clone(), tester.any_member());
+    if site.members().len() < 3 {
+        return Ok(());
+    }
+    let (machine, journal) = (site.machine(host), format!("{DATA}/journal"));
+    let Some(Tree::Directory(files)) = machine.copy(&journal) else {
+        bail!("{journal} is missing")
+    };
+    let is_segment =
+        |name: &&str| name.strip_prefix("segment-").is_some_and(|it| it.parse::<u64>().is_ok());
+    let segment =
+        files.keys().filter_map(|it| it.to_str()).rfind(is_segment).context("no segment")?;
+    let paths = [format!("{journal}/{segment}"), format!("{DATA}/passport"), journal];
+    let path = &paths[tester.rng.index(paths.len())];
+    // A tool that restores files replaces them with copies.
+    let copy = machine.copy(path).filter(|_| tester.rng.below(2) == 0);
+    site.note(format_args!(
+        "# fault: {path} on db-{host} is {}",
+        if copy.is_some() { "replaced" } else { "deleted" }
+    ));
+    let process = site.host(host, |it| {
+        it.is_enabled = false;
+        it.process.take()
+    });
+    let process = process.context("no process")?;
+    machine.put(path, copy.as_ref());
+    let (exit, output) = (process.wait(5 * SECOND), process.output());
+    process.kill();
+    ensure!(
+        matches!(exit, Some(Exit::Code(1..))) && output.contains(path),
+        "n{id} ends with {exit:?}: {output}"
+    );
+    site.empty(host);
+    if site.program != Program::Bully {
+        check_wait(tester, id, host)?;
+    }
+    if site.host(host, |it| it.process.is_none()) {
+        site.start(host, &site.joining_line(id, host));
+    }
+    tester.start(&[])?;
+    clients::audit(&site).map_err(anyhow::Error::msg)
+}
+
+/// Starts the empty node `id` so that it must wait: in `quorum` for another node, and otherwise for a command.
+fn check_wait(tester: &mut Tester, id: Id, host: HostId) -> Outcome {
+    let (site, start) = (tester.site.clone(), tester.site.world.elapsed());
+    let other = site
+        .members()
+        .into_iter()
+        .find(|it| it.0 != id)
+        .filter(|_| site.program == Program::Quorum);
+    other.inspect(|it| _ = site.stop(it.1));
+    site.start(host, &site.listing_line(id));
+    sleep(5 * SECOND);
+    let metrics = tester.metrics(host)?;
+    let found = ["cluster_disk_replaced", "cluster_ready"].map(|it| metrics.get(it));
+    same("the replaced disk and the readiness", found, [Some(1), Some(0)])?;
+    tester.expect_log(host, start, "disk was replaced: excluded from quorums", 1)?;
+    match other {
+        Some((other, its_host)) => {
+            let is_named =
+                |line: &String| line.contains("WARN") && line.contains(&format!("n{other}"));
+            ensure!(
+                tester.log(host, start).iter().any(is_named),
+                "n{id} does not log that it waits for n{other}"
+            );
+            tester.start(&[its_host])?;
+        }
+        None => {
+            let command = if site.program == Program::Raft { "members renew" } else { "readmit" };
+            tester.expect(&format!("{command} {id}"), 0, &[])?;
+            tester.start(&[])?;
+        }
+    }
+    tester.expect_log(host, start, "counts in quorums again", 1)
+}
