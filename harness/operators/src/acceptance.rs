@@ -20,7 +20,7 @@ mod strangers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use cluster::Rng;
 use machines::Exit;
 use platform::thread::sleep;
@@ -28,7 +28,7 @@ use platform::thread::sleep;
 use crate::clients::Application;
 use crate::failure::Failure;
 use crate::program::Program;
-use crate::site::{GLANCE, HostId, Id, Site};
+use crate::site::{GLANCE, HostId, Id, Site, option};
 use crate::telemetry::Metrics;
 
 /// The number of tests that a run draws.
@@ -71,8 +71,20 @@ fn tests(site: &Site) -> Vec<Test> {
     weighted.into_iter().flat_map(|(count, test)| std::iter::repeat_n(test, count)).collect()
 }
 
+/// Returns `false` if the procedures have left a witness, or `bully` nodes that disagree about their priorities.
+fn is_regular(site: &Site) -> bool {
+    let hosts = Vec::from_iter(site.members().into_values());
+    let priorities =
+        |&host: &HostId| site.host(host, |it| option(&it.line, "--priorities").map(str::to_owned));
+    hosts.iter().all(|it| priorities(it) == priorities(&hosts[0]))
+        && hosts.iter().all(|&host| site.metric(host, "cluster_witnesses").unwrap_or(0) == 0)
+}
+
 /// Runs a few random tests. The cluster must be at rest before and after them.
 pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng) -> Result<(), Failure> {
+    if !is_regular(site) {
+        return Ok(());
+    }
     site.note("# acceptance tests");
     let mut drawn = tests(site);
     rng.shuffle(&mut drawn);
@@ -138,14 +150,12 @@ impl Tester {
     }
 
     /// Runs `check` in an application, and waits for it.
-    fn apply(
+    fn apply<T: Send + 'static>(
         &mut self,
-        check: impl FnOnce(&Arc<Site>, Rng) -> Outcome + Send + 'static,
-    ) -> Outcome {
+        check: impl FnOnce(&Arc<Site>, Rng) -> Outcome<T> + Send + 'static,
+    ) -> Outcome<T> {
         let rng = self.rng.fork(0);
-        Application::start(&self.site, move |site| check(site, rng))
-            .finish()
-            .map_err(|it| anyhow!(it))
+        Application::start(&self.site, move |site| check(site, rng)).finish()
     }
 
     /// Starts stopped members as they were, and waits until the cluster is healthy and at rest.

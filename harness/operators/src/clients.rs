@@ -9,8 +9,10 @@ mod url;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use cluster::Rng;
-use machines::{Exit, Process};
+use crossbeam_channel::Receiver;
+use machines::Process;
 use platform::thread::sleep;
 
 pub(crate) use self::connection::Connection;
@@ -102,40 +104,36 @@ fn with_connection(
     check: impl FnOnce(&Site, &Connection) -> anyhow::Result<()> + Send + 'static,
 ) -> Result<(), String> {
     let check = |site: &Arc<Site>| check(site, &Connection::open(site, &site.contacts(0))?);
-    Application::start(site, check).finish()
+    Application::start(site, check).finish().map_err(|error| format!("{error:#}"))
 }
 
 /// A process on the clients' machine that performs a check.
-pub(crate) struct Application(Process);
+pub(crate) struct Application<T = ()> {
+    process: Process,
+    result: Receiver<anyhow::Result<T>>,
+}
 
-impl Application {
+impl<T: Send + 'static> Application<T> {
     pub(crate) fn start(
         site: &Arc<Site>,
-        check: impl FnOnce(&Arc<Site>) -> anyhow::Result<()> + Send + 'static,
+        check: impl FnOnce(&Arc<Site>) -> anyhow::Result<T> + Send + 'static,
     ) -> Self {
-        let own = Arc::clone(site);
-        Self(site.machine(0).spawn(&["check"], move || {
-            check(&own).map_or_else(
-                |error| cluster::complain!("{error:#}"),
-                |()| platform::process::exit(0),
-            );
-            1
-        }))
+        let (own, (sender, result)) = (Arc::clone(site), crossbeam_channel::bounded(1));
+        let process =
+            site.machine(0).spawn(&["check"], move || u8::from(sender.send(check(&own)).is_err()));
+        Self { process, result }
     }
 
     /// Waits for the result of the check.
-    pub(crate) fn finish(self) -> Result<(), String> {
-        match self.0.wait(CHECK_TIMEOUT) {
-            Some(Exit::Code(0)) => Ok(()),
-            Some(_) => Err(self.0.output().trim().to_owned()),
-            None => Err("the application hangs".to_owned()),
-        }
+    pub(crate) fn finish(self) -> anyhow::Result<T> {
+        self.process.wait(CHECK_TIMEOUT);
+        self.result.try_recv().context("the application does not finish")?
     }
 }
 
-impl Drop for Application {
+impl<T> Drop for Application<T> {
     fn drop(&mut self) {
-        self.0.kill();
+        self.process.kill();
     }
 }
 

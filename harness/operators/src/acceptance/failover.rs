@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use cluster::Rng;
 use platform::thread::sleep;
 
@@ -67,7 +67,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     }
     sleep(4 * SECOND);
     is_over.store(true, Ordering::Relaxed);
-    client.finish().map_err(|it| anyhow!("after {absence:?} of n{id}: {it}"))?;
+    client.finish().with_context(|| format!("after {absence:?} of n{id}"))?;
     for (before, after) in elections.into_iter().zip(election_counts(&site, host)) {
         ensure!((after.1 > before.1) == has_led, "{before:?} becomes {}", after.1);
     }

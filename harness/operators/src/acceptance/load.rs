@@ -74,7 +74,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             );
             (0..SNAPSHOT_EVERY_MAX).try_for_each(|_| connection.touch(site, &key, 1))
         });
-        trickle.finish().map_err(anyhow::Error::msg)?;
+        trickle.finish()?;
         hosts.iter().zip(&sizes).try_for_each(|(&host, &before)| {
             let after = size(host);
             ensure!(

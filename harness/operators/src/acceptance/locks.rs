@@ -169,5 +169,5 @@ fn check_listings(tester: &mut Tester) -> Outcome {
     by_url("force-release nightly", &[&format!("from \"cron\", token {}", cells[2])])?;
     by_url("force-release nightly", &["has no holder"])?;
     same("the history", &row(&by_url("inspect nightly", &[])?, "nightly")?[..3], &cells[..3])?;
-    application.finish().map_err(anyhow::Error::msg)
+    application.finish()
 }

@@ -19,56 +19,52 @@ fn store(site: &Site) -> Outcome<Store> {
 
 pub(super) fn check(tester: &mut Tester) -> Outcome {
     // The removal of an expired value would change the totals. It follows the expiry after more than a minute.
-    let site = tester.site.clone();
-    tester.eventually(|| {
-        Application::start(&site, |site| check_copies(site)).finish().map_err(anyhow::Error::msg)
-    })?;
-    super::idle::await_rest(tester)?;
+    tester.eventually(|| FORGETFUL.into_iter().try_for_each(|it| check_copies(tester, it)))?;
     check_usage(tester)?;
     check_absent_replica(tester)
 }
 
-/// Checks that the nodes store exactly the listed keys, in the keyspaces that keep no metadata of deleted keys.
-fn check_copies(site: &Site) -> Outcome {
-    let (store, members) = (store(site)?, site.members());
-    let usage = members
-        .keys()
-        .map(|&id| store.usage(NodeId::new(id)).wait())
-        .collect::<Result<Vec<_>, _>>()?;
-    for keyspace in FORGETFUL {
-        let (mut listed, mut after) = (0, None);
-        loop {
-            let page = store.keys(keyspace.key(""), after).wait()?;
-            (listed, after) = (listed + page.keys.len(), page.next);
-            if after.is_none() {
-                break;
-            }
-        }
-        let sizes = usage.iter().flat_map(|it| &it.keyspaces).filter(|it| it.0 == keyspace);
-        same(
-            format_args!("the copies in {keyspace}"),
-            sizes.map(|it| it.1.keys).sum::<usize>(),
-            listed * site.members_min(),
-        )?;
-    }
-    Ok(())
+/// Checks that the nodes store each listed key of `keyspace` as often as they must, and no other key.
+fn check_copies(tester: &Tester, keyspace: Keyspace) -> Outcome {
+    let listed = tester.expect(&format!("keys --keyspace {keyspace}"), 0, &[])?.lines().count();
+    same("the copies", totals(tester, keyspace)?[0], listed * tester.site.members_min())?;
+    let usage = tester.expect("usage", 0, &[])?;
+    same("the keys in `usage`", row(&usage, &keyspace.to_string())?[1], listed.to_string())
 }
 
-/// Returns the sums of the keys and of the bytes on all nodes, once no tombstone is left.
-fn totals(tester: &Tester) -> Outcome<[u64; 2]> {
-    tester.eventually(|| same("the tombstones", tester.total("cluster_tombstones"), 0))?;
-    Ok(["cluster_keys", "cluster_bytes"].map(|it| tester.total(it)))
+/// Returns the number and the size of the copies in `keyspace`, once the metrics agree and no tombstone is left.
+fn totals(tester: &Tester, keyspace: Keyspace) -> Outcome<[usize; 2]> {
+    tester.eventually(|| {
+        same("the tombstones", tester.total("cluster_tombstones"), 0)?;
+        let usage = Application::start(&tester.site, |site| {
+            let store = store(site)?;
+            site.members()
+                .into_keys()
+                .map(|id| Ok(store.usage(NodeId::new(id)).wait()?))
+                .collect::<Outcome<Vec<_>>>()
+        });
+        let sizes = Vec::from_iter(usage.finish()?.into_iter().flat_map(|it| it.keyspaces));
+        let sum = |only: Option<Keyspace>| {
+            let sizes = sizes.iter().filter(|it| only.is_none_or(|only| only == it.0));
+            sizes.fold([0, 0], |[keys, bytes], (_, size)| [keys + size.keys, bytes + size.bytes])
+        };
+        same(
+            "the metrics",
+            ["cluster_keys", "cluster_bytes"].map(|it| tester.total(it) as usize),
+            sum(None),
+        )?;
+        Ok(sum(Some(keyspace)))
+    })
 }
 
 /// Writes keys, restarts a node, and deletes the keys. The listings and the totals must follow exactly.
 fn check_usage(tester: &mut Tester) -> Outcome {
     let (site, (_, host)) = (tester.site.clone(), tester.any_member());
     let keyspace = Keyspace::ALL[tester.rng.index(Keyspace::ALL.len())];
-    let (prefix, count) = (format!("usage-{:x}-", tester.rng.next()), tester.rng.within(20..=80));
-    let names = Vec::from_iter(
-        (0..count).map(|it| format!("{prefix}{it:02}{}", "k".repeat(it as usize % 5 * 60))),
-    );
-    let (before, own) = (totals(tester)?, names.clone());
+    let (prefix, count) = (format!("usage-{:x}-", tester.rng.next()), 20 + tester.rng.index(60));
+    let names =
+        Vec::from_iter((0..count).map(|it| format!("{prefix}{it:02}{}", "k".repeat(it % 5 * 60))));
+    let (before, own) = (totals(tester, keyspace)?, names.clone());
     tester.apply(move |site, mut rng| {
         let store = store(site)?;
         for _ in 0..2 {
@@ -85,12 +81,13 @@ fn check_usage(tester: &mut Tester) -> Outcome {
         }
         Ok(())
     })?;
-    let copies = count * site.members_min() as u64;
+    let copies = count * site.members_min();
     tester.eventually(|| {
-        let [keys, bytes] = totals(tester)?;
-        same("the new copies", keys - before[0], copies)?;
+        let [keys, bytes] = totals(tester, keyspace)?;
+        // Older cells and siblings may still be under repair.
+        ensure!(keys >= before[0] + copies, "{count} keys have only {} copies", keys - before[0]);
         ensure!(
-            (100 * copies..1000 * copies).contains(&(bytes - before[1])),
+            bytes >= before[1] + 100 * copies,
             "{copies} copies take {} bytes",
             bytes - before[1]
         );
@@ -103,23 +100,21 @@ fn check_usage(tester: &mut Tester) -> Outcome {
     if !FORGETFUL.contains(&keyspace) {
         return Ok(());
     }
-    let all = tester.expect(&format!("keys --keyspace {keyspace}"), 0, &[])?.lines().count();
-    tester.eventually(|| {
-        let usage = tester.expect("usage", 0, &[])?;
-        same("the keys in `usage`", row(&usage, &keyspace.to_string())?[1], all.to_string())
-    })?;
+    check_copies(tester, keyspace)?;
     tester.apply(move |site, _| {
         let store = store(site)?;
         let deletions = Vec::from_iter(names.iter().map(|name| store.delete(keyspace.key(name))));
         Ok(deletions.into_iter().try_for_each(|it| it.wait().map(drop))?)
     })?;
-    tester.eventually(|| same("the keys and bytes after the deletions", totals(tester)?, before))
+    tester.eventually(|| {
+        same("the keys and bytes after the deletions", totals(tester, keyspace)?, before)
+    })
 }
 
 /// Writes while a node is down. Each level must succeed or fail as documented, and the node must receive the writes.
 fn check_absent_replica(tester: &mut Tester) -> Outcome {
     let (site, (_, host)) = (tester.site.clone(), tester.any_member());
-    let (before, count) = (totals(tester)?[0], 12);
+    let (before, count) = (totals(tester, Keyspace::Register)?[0], 12);
     site.stop(host);
     sleep(2 * SECOND);
     tester.apply(move |site, mut rng| {
@@ -148,9 +143,10 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
         Ok(())
     })?;
     tester.start(&[host])?;
-    let expected = before + count * site.members_min() as u64;
-    tester
-        .eventually(|| same("the copies after the repair", tester.total("cluster_keys"), expected))
+    let expected = before + count * site.members_min();
+    tester.eventually(|| {
+        same("the copies after the repair", totals(tester, Keyspace::Register)?[0], expected)
+    })
 }
 
 /// Sends concurrent writes to one key through all nodes.

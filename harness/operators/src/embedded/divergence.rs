@@ -19,12 +19,16 @@ const DETECTION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(40
 pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
     let (config, mut rng) = (settings.durable(), Rng::from_seed(platform::random()));
     let victim = NodeId::new(rng.within(1..=settings.nodes as u64) as u32);
+    let mut nodes =
+        settings.ids().map(|id| start(&config, settings, id)).collect::<Result<Vec<_>, _>>()?;
+    // A node that lags could receive the changed state in a snapshot, before any audit.
+    settle(&nodes, &mut Vec::new(), history)?;
+    nodes.retain(|it| it.server.id() != victim);
     if !StoredList::corrupt(&directory(victim).join("list"))? {
         return Ok(());
     }
     history.note(format_args!("the state of {victim} is changed"));
-    let mut nodes =
-        settings.ids().map(|id| start(&config, settings, id)).collect::<Result<Vec<_>, _>>()?;
+    nodes.push(start(&config, settings, victim)?);
     await_gauges(&nodes, |id| {
         let peers = if id == victim { settings.nodes as u64 - 1 } else { 1 };
         [peers, u64::from(id == victim && settings.uses_stamps)]
