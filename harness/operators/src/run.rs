@@ -78,6 +78,9 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     let members = (1..=count).map(|id| (id, site.new_host())).collect();
     (site.state().members, site.state().last_id) = (members, count);
     site.note(format_args!("# every node also has the options {}", site.options.trim()));
+    if site.uses_url {
+        site.note("# the applications connect by URL");
+    }
     let mut clients = Clients::new(site);
     clients.start();
     procedures::found(&mut Operator::new(site, rng, None)).map_err(stalled)?;

@@ -73,7 +73,7 @@ pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
     let damaged = [None, Some(Vec::new()), Some(intact[..intact.len() / 2].to_vec())];
     let damaged = damaged[tester.rng.index(damaged.len())].clone();
     // An editor on Windows saves the repaired file.
-    let text = String::from_utf8(intact)?.replace('\n', "\r\n");
+    let text = str::from_utf8(&intact)?.replace('\n', "\r\n");
     let repaired = match tester.rng.below(2) {
         0 => format!("\u{feff}{text}").into_bytes(),
         _ => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
@@ -102,6 +102,7 @@ pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
         !tester.log(host, Default::default()).concat().contains("expires soon"),
         "a valid certificate causes a warning"
     );
-    // The simulated operator reads this file again if it is drawn twice.
-    Ok(site.machine(host).put(&path, Some(&Tree::File(text.replace("\r\n", "\n").into()))))
+    // A run may draw this test again.
+    site.machine(host).put(&path, Some(&Tree::File(intact)));
+    Ok(())
 }
