@@ -92,10 +92,10 @@ impl Stage {
     }
 
     /// Sends a request that is retried on the next node if a node does not reply within `SHORT`.
-    fn find(&self, timeout: Duration) -> Call<RoutedReply<Answer>> {
+    fn find(&self, request: Ask) -> Call<RoutedReply<Answer>> {
         let caller = self.caller.clone();
         let (silence_max, heard) = (Some(SHORT), RetryDecision::by_redirection::<Scribe>);
-        let request = RoutedRequest { request: Ask::Count, timeout, silence_max, heard };
+        let request = RoutedRequest { request, timeout: LONG, silence_max, heard };
         Call::run(async move { caller.send(request).await })
     }
 }
@@ -166,7 +166,7 @@ fn lost_request_is_retried_only_if_retries_are_safe() {
     stage.next(1).complete(Err(NoAnswer::Lost));
     unknown(call.wait());
     stage.nothing_asked();
-    let call = stage.find(LONG);
+    let call = stage.find(Ask::Count);
     drop(stage.next(1));
     stage.next(2).complete(Ok(Answer::Count(1)));
     let found = call.wait();
@@ -202,16 +202,30 @@ fn call_returns_the_last_refusal_if_no_node_can_serve_it() {
     assert_eq!(call.wait().outcome, Ok(Answer::NotHere(None)));
 }
 
-/// The call moves on from a silent node without being polled, and ignores that node's late reply.
+/// The call moves on from a silent node without being polled, and ignores that node's late reply to a write.
 #[test]
 fn call_retries_without_being_polled() {
     let stage = Stage::new();
-    let call = stage.find(LONG);
+    let call = stage.find(Ask::Append(1));
     let silent = stage.next(1);
     let second = stage.next(2);
     silent.complete(Ok(Answer::Count(1)));
     second.complete(Ok(Answer::Count(2)));
     assert_eq!(call.wait().outcome, Ok(Answer::Count(2)));
+    stage.nothing_asked();
+}
+
+/// On a slow link, every node needs longer than the silence limit to send a large value.
+#[test]
+fn read_accepts_a_late_reply() {
+    let stage = Stage::new();
+    let call = stage.find(Ask::Count);
+    let first = stage.next(1);
+    let (first_received, _others) = (Instant::now(), [2, 3].map(|node| stage.next(node)));
+    first.complete(Ok(Answer::Count(1)));
+    let found = call.wait();
+    assert_eq!((found.outcome, found.node), (Ok(Answer::Count(1)), n(1)));
+    assert!(found.sent <= first_received);
     stage.nothing_asked();
 }
 
@@ -248,11 +262,11 @@ fn timeout_error_reports_whether_the_call_may_have_taken_effect() {
 #[test]
 fn dropped_call_is_not_retried() {
     let stage = Stage::new();
-    let call = stage.find(LONG);
+    let call = stage.find(Ask::Count);
     let asked = stage.next(1);
     drop(call);
     elsewhere(asked, Some(2));
-    let call = stage.find(LONG);
+    let call = stage.find(Ask::Count);
     elsewhere(stage.next(1), None);
     drop(call);
     let call = stage.caller.call(n(3), Ask::Count, LONG);
@@ -484,7 +498,8 @@ fn long_running_request_is_sent_once_per_node_and_accepts_a_late_reply() {
         let deadline = replies.remove(2).adapt(Ok).deadline();
         replies.remove(answering).complete(Ok(Answer::Done));
         let last = call.wait();
-        assert_eq!((last.node, last.is_late, last.doubtful), (n(1), answering > 0, true));
+        let node = n(1 + answering as u32);
+        assert_eq!((last.node, last.is_late, last.doubtful), (node, answering > 0, true));
         assert_eq!(deadline, Some(last.begun + LONG));
         stage.nothing_asked();
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::operation::{Attempt, Operation, Prepared, RetryDecision};
 use super::{Call, CallError, PreferredNode, TimerThread};
-use crate::{Node, NodeId, Port};
+use crate::{Access, Node, NodeId, Port};
 
 /// A client that sends requests to the nodes of a cluster, in any runtime.
 ///
@@ -36,6 +36,8 @@ pub struct RoutedRequest<N: Node, D = RetryDecision> {
     pub timeout: Duration,
     /// The time to wait for a node's response before resending the request to another node. Use `None` if the request
     /// is not idempotent: it is then retried only if the previous attempt is known to have had no effect.
+    ///
+    /// A request with [`Access::Read`] also accepts a response that arrives after this time.
     pub silence_max: Option<Duration>,
     /// Decides from a response whether to complete the call or to retry.
     pub heard: fn(&N::Response) -> D,
@@ -46,9 +48,9 @@ pub struct RoutedRequest<N: Node, D = RetryDecision> {
 pub struct RoutedReply<P> {
     /// The response, or the error if there was no response.
     pub outcome: Result<P, CallError>,
-    /// The node that the last attempt was sent to. If there is a response, this node sent it.
+    /// The node that sent the response, or else the node that the last attempt was sent to.
     pub node: NodeId,
-    /// The time at which the last attempt was sent.
+    /// The time at which the request was sent to that node.
     pub sent: Instant,
     /// Whether an earlier attempt may have taken effect.
     pub doubtful: bool,
@@ -177,7 +179,7 @@ impl<N: Node, D: Into<RetryDecision> + 'static> Operation<N> for RoutedRequest<N
         response: N::Response,
         attempt: Attempt,
     ) -> RetryDecision<Self::Output> {
-        if attempt.is_late {
+        if attempt.is_late && !self.may_run_long() {
             return RetryDecision::Unknown;
         }
         (self.heard)(&response).into().map(|()| RoutedReply::new(Ok(response), attempt))
@@ -189,6 +191,11 @@ impl<N: Node, D: Into<RetryDecision> + 'static> Operation<N> for RoutedRequest<N
 
     fn silence_max(&self, _: u32) -> Option<Duration> {
         self.silence_max
+    }
+
+    /// A large response may take longer than `silence_max` from every node. Any response to a read is valid.
+    fn may_run_long(&self) -> bool {
+        N::access(&self.request) == Access::Read
     }
 }
 

@@ -34,8 +34,8 @@ struct State<N: Node, O: Operation<N>> {
     sent: Instant,
     /// The attempt that the call waits for.
     current: u64,
-    /// The earlier attempts of a long-running request that have no outcome yet.
-    running: Vec<(NodeId, u64)>,
+    /// The attempts of a long-running request that have timed out, and have no outcome yet.
+    running: Vec<Overdue>,
     /// The number of attempts that timed out.
     silent: u32,
     /// Whether an attempt may have taken effect, or may still take effect.
@@ -48,6 +48,13 @@ struct State<N: Node, O: Operation<N>> {
     /// The caller's waker, set when the caller first polls the call.
     listener: Option<Waker>,
     alarm: Option<Alarm>,
+}
+
+/// An attempt whose node may still respond.
+struct Overdue {
+    attempt: u64,
+    node: NodeId,
+    sent: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -141,8 +148,8 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
     /// Sends the request if the operation is ready.
     fn ask(self: &Arc<Self>, state: &mut State<N, O>, now: Instant) -> Next<N> {
         state.sent = now;
-        if let Some(place) = state.running.iter().position(|it| it.0 == state.retry.node()) {
-            (state.stage, state.current) = (Stage::Asked, state.running.swap_remove(place).1);
+        if let Some(overdue) = state.running.iter().find(|it| it.node == state.retry.node()) {
+            (state.stage, state.current) = (Stage::Asked, overdue.attempt);
             return self.set_alarm(state, Next::Nothing);
         }
         let attempt = self.last_attempt(state);
@@ -186,13 +193,16 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
         attempt: u64,
         outcome: Result<N::Response, NoAnswer>,
     ) -> Next<N> {
-        state.running.retain(|it| it.1 != attempt);
+        let place = state.running.iter().position(|it| it.attempt == attempt);
+        let overdue = place.map(|place| state.running.swap_remove(place));
         let is_late = match state.stage {
             Stage::Asked => attempt != state.current,
             Stage::Waiting | Stage::Resting { .. } => true,
             Stage::Over => return Next::Nothing,
         };
-        let attempt = Attempt { is_late, ..self.last_attempt(state) };
+        let last = self.last_attempt(state);
+        let (node, sent) = overdue.map_or((last.node, last.sent), |it| (it.node, it.sent));
+        let attempt = Attempt { node, sent, is_late, ..last };
         let operation = &mut state.operation;
         let decision = match outcome {
             Ok(response) => {
@@ -287,8 +297,10 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             Stage::Resting { until } if now >= until => self.ask(state, now),
             Stage::Asked if state.silence_ends().is_some_and(|at| now >= at) => {
                 state.silent += 1;
-                if state.operation.may_run_long() {
-                    state.running.push((state.retry.node(), state.current));
+                let (attempt, node, sent) = (state.current, state.retry.node(), state.sent);
+                let is_listed = state.running.iter().any(|it| it.attempt == attempt);
+                if state.operation.may_run_long() && !is_listed {
+                    state.running.push(Overdue { attempt, node, sent });
                 }
                 state.doubtful |= state.operation.has_effect();
                 state.retry.pass_over(self.members());
