@@ -443,8 +443,13 @@ impl Locks {
     fn look<T: Send + 'static>(&self, request: Request, read: fn(Reply) -> Option<T>) -> Call<T> {
         let locks = self.clone();
         Call::run(async move {
-            let reply = answered(locks.find(request, locks.timeout).await)?;
-            read(reply).ok_or(LockError::Mismatch)
+            match answered(locks.find(request, locks.timeout).await) {
+                // A read has no effect, even if a node has accepted it.
+                Err(LockError::Unknown { waited, obstacles }) => {
+                    Err(LockError::Unavailable { waited, obstacles })
+                }
+                reply => read(reply?).ok_or(LockError::Mismatch),
+            }
         })
     }
 }

@@ -13,7 +13,7 @@ pub enum LockError {
     /// The service rejected the request. The inner error gives the reason and the effect.
     #[error(transparent)]
     Refused(Error),
-    /// No node accepted the request. It had no effect and will have none later.
+    /// No node accepted the request, or a read received no reply. The request had no effect and will have none later.
     #[error("no node took the request within {waited:?}; it had no effect{obstacles}")]
     Unavailable {
         /// The time spent retrying.
