@@ -36,9 +36,12 @@ struct Args {
     /// Draw only mutations whose description contains this text, such as a path; can be repeated
     #[arg(long, value_name = "TEXT")]
     matching: Vec<String>,
-    /// Omit the checks that take minutes, the tests of the crates, and the mutations that need a build of their own
+    /// Omit the checks that take minutes, and the mutations that need a build of their own
     #[arg(long)]
     quick: bool,
+    /// Also run the tests of the crates on the mutations that the suite misses
+    #[arg(long)]
+    tests: bool,
 }
 
 fn main() -> ExitCode {
@@ -66,9 +69,7 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     let mut verdicts =
         BTreeMap::from_iter(switched.iter().chain(&apart).map(|it| (it.id, Verdict::Unreached)));
-    for stage in
-        [Stage::Suite, Stage::Tests].into_iter().filter(|&it| it == Stage::Suite || !args.quick)
-    {
+    for stage in [Stage::Suite].into_iter().chain(args.tests.then_some(Stage::Tests)) {
         let is_open = |it: &&Mutation| !matches!(verdicts[&it.id], Verdict::Caught(_));
         let [open, open_apart] =
             [&switched, &apart].map(|it| Vec::from_iter(it.iter().copied().filter(is_open)));
@@ -84,12 +85,12 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
             workspace.build(stage)?;
             verdicts.insert(mutation.id, search::applied(&baselines)?);
         }
+        print(Vec::from_iter(verdicts.iter().map(|(&id, verdict)| (&candidates[id], verdict))))?;
     }
-    print(Vec::from_iter(verdicts.into_iter().map(|(id, verdict)| (&candidates[id], verdict))))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn print(mut verdicts: Vec<(&Mutation, Verdict)>) -> io::Result<()> {
+fn print(mut verdicts: Vec<(&Mutation, &Verdict)>) -> io::Result<()> {
     verdicts.sort_by_key(|(mutation, _)| (&mutation.file, mutation.range.start));
     let (mut by_suite, mut by_tests) = (0, 0);
     for (Mutation { id, name, .. }, verdict) in &verdicts {
@@ -106,8 +107,9 @@ fn print(mut verdicts: Vec<(&Mutation, Verdict)>) -> io::Result<()> {
             Verdict::Unreached => say!("UNREACHED  {id:>4}  {name}")?,
         }
     }
-    say!(
-        "of {} mutations, the suite catches {by_suite}, and the tests catch {by_tests} more",
-        verdicts.len()
-    )
+    say!("the suite catches {by_suite} of {} mutations", verdicts.len())?;
+    match by_tests {
+        0 => Ok(()),
+        _ => say!("the tests catch {by_tests} more"),
+    }
 }
