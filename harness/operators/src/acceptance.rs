@@ -4,11 +4,13 @@
 //! each command, and compare outputs, exit codes, metrics, logs and latencies with the manual. Each seed brings another
 //! cluster: one that was restored, has replaced its founders, or has other options.
 
+mod candidates;
 mod catalogue;
 mod commands;
 mod disks;
 mod failover;
 mod idle;
+mod limits;
 mod load;
 mod locks;
 mod map;
@@ -49,6 +51,7 @@ fn tests(site: &Site) -> Vec<Test> {
     let [is_raft, is_dlock, is_quorum] =
         [Program::Raft, Program::Dlock, Program::Quorum].map(|it| usize::from(site.program == it));
     let [has_redis, has_tls] = [site.options.contains("--redis"), site.has_tls].map(usize::from);
+    let has_candidates = usize::from(site.options.contains("--candidates"));
     let weighted: [(usize, Test); _] = [
         (1, ("a command misbehaves", commands::check)),
         (1, ("a stranger is handled wrongly", strangers::check)),
@@ -56,12 +59,19 @@ fn tests(site: &Site) -> Vec<Test> {
         (1, ("an outage is reported wrongly", failover::check_outage)),
         (1, ("a change of the members misbehaves", members::check)),
         (1, ("the cluster misbehaves under load", load::check)),
+        // The nodes of `raft` and the Redis ports are clients of the other nodes.
+        (1 - is_raft.max(has_redis), ("a full node misbehaves", limits::check_clients)),
+        (
+            is_raft * has_redis + is_dlock + is_quorum,
+            ("a size limit is wrong", limits::check_sizes),
+        ),
         (1, ("a lost disk is handled wrongly", disks::check)),
         (
             is_raft + 2 * is_raft * has_redis,
             ("a pause of followers is handled wrongly", map::check),
         ),
         (2 * is_raft * has_redis, ("a wrong clock changes the expiry", map::check_clocks)),
+        (3 * has_candidates, ("a candidate misbehaves", candidates::check)),
         (3 * is_dlock, ("a lock misbehaves", locks::check)),
         (is_quorum, ("the store miscounts", store::check)),
         (is_quorum, ("concurrent writes misbehave", store::check_contention)),

@@ -25,7 +25,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     }
 }
 
-fn owners<const N: usize>(site: &Site) -> Outcome<[Locks; N]> {
+pub(super) fn owners<const N: usize>(site: &Site) -> Outcome<[Locks; N]> {
     let caller = Caller::over(site.connect(&site.contacts(0))?);
     Ok(std::array::from_fn(|_| Locks::new(caller.clone(), "tester")))
 }
