@@ -109,6 +109,7 @@ impl Replica {
 
 impl Node for Replica {
     const PATTERN: &'static str = "quorum";
+    const IGNORES_DUPLICATES: bool = true;
     const CHANGES_MEMBERS: bool = true;
 
     type Config = Config;

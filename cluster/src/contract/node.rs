@@ -71,6 +71,12 @@ pub trait Node: Sized + Send + 'static {
     /// member list with which it booted.
     const CHANGES_MEMBERS: bool = false;
 
+    /// Whether the protocol sends equal messages only to repeat one that may have been lost.
+    ///
+    /// If it does, a server drops a large message while an equal one still waits to be sent to the same peer. Resends
+    /// then do not congest a slow link.
+    const IGNORES_DUPLICATES: bool = false;
+
     /// The configuration, which is the same on all nodes of a cluster.
     type Config: Clone + Debug + Send + 'static;
     /// A request from a client.

@@ -7,6 +7,7 @@ pub(crate) mod connectors;
 pub(crate) mod context;
 pub(crate) mod counters;
 pub(crate) mod destination;
+mod duplicates;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod reactor;

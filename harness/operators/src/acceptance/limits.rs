@@ -83,8 +83,8 @@ pub(super) fn check_sizes(tester: &mut Tester) -> Outcome {
             tester.apply(move |site, rng| check_strings(Client::open(site, leader)?, rng))
         }),
         Program::Quorum => {
-            // A value takes over 3 s on the slowest link, where it may queue behind resent copies.
-            let options = format!("--value-max 1 --timeout 30s{WITHOUT}--timeout 1s");
+            // A value takes over 3 s on the slowest link.
+            let options = format!("--value-max 1 --timeout 5s{WITHOUT}--timeout 1s");
             with_options(tester, &hosts, &options, |tester| {
                 tester.apply(|site, rng| check_entries(site, rng))
             })

@@ -107,11 +107,11 @@ impl PeerLink {
 
     /// Queues a message, or drops it if the link is disconnected or the send buffer is full. The newest message is
     /// dropped because older messages may be partially written.
-    pub(crate) fn push(&self, message: &impl Serialize) {
+    pub(crate) fn push(&self, message: &impl Serialize, skips_duplicate: bool) {
         let connection = lock(&self.connection);
         let pushed = match &*connection {
             Some(connection) if connection.waiting() < self.net.limits.link_max => {
-                connection.push(Kind::Message, message)
+                connection.push_with(Kind::Message, message, skips_duplicate)
             }
             Some(_) | None => PushOutcome::Closed,
         };

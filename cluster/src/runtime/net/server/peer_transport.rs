@@ -28,7 +28,7 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
             let mail = Mail::Message { from: self.here, body, due: None, on_delivered: None };
             let _ = self.mailbox.send(mail);
         } else if let Some(link) = self.peers.latest().link(to) {
-            link.push(&body);
+            link.push(&body, N::IGNORES_DUPLICATES);
             if !self.dirty.contains(&to) {
                 self.dirty.push(to);
             }

@@ -8,6 +8,7 @@ use platform::net::Stream;
 use serde::Serialize;
 
 use super::budget::Share;
+use super::duplicates::Duplicates;
 use super::frame::{self, Kind, Unsendable};
 use super::tls::Session;
 use crate::net::logging;
@@ -43,6 +44,7 @@ struct Inner {
     usual: usize,
     /// The budget share that covers the send buffer.
     share: Share,
+    duplicates: Duplicates,
     /// Whether the final frame has been queued. Further frames are rejected.
     concluded: bool,
     /// Whether writing has failed or ended. The reading thread notices a failure when it reads EOF.
@@ -53,7 +55,7 @@ struct Inner {
 pub(crate) enum PushOutcome {
     /// The frame was queued in an empty buffer. The caller must [`flush`](Connection::flush).
     NeedsFlush,
-    /// The frame was queued behind other frames.
+    /// The frame was queued behind other frames, or an equal frame was already waiting.
     Queued,
     /// The frame was dropped because the budget is exhausted. Contains the size that the buffer would have reached.
     Full(usize),
@@ -82,9 +84,19 @@ impl Connection {
         body_max: usize,
     ) -> Self {
         let (waiting, written, usual) = (Vec::new(), 0, 0);
-        let (concluded, broken) = (false, false);
-        let inner =
-            Inner { stream, session, body_max, waiting, written, usual, share, concluded, broken };
+        let (duplicates, concluded, broken) = (Duplicates::new(), false, false);
+        let inner = Inner {
+            stream,
+            session,
+            body_max,
+            waiting,
+            written,
+            usual,
+            share,
+            duplicates,
+            concluded,
+            broken,
+        };
         Self { inner: Mutex::new(Some(inner)), peer }
     }
 
@@ -108,6 +120,16 @@ impl Connection {
 
     /// Appends a frame to the send buffer.
     pub(crate) fn push(&self, kind: Kind, value: &impl Serialize) -> PushOutcome {
+        self.push_with(kind, value, false)
+    }
+
+    /// Like [`push`](Self::push). If `skips_duplicate` is set, a large frame is not appended while an equal one waits.
+    pub(crate) fn push_with(
+        &self,
+        kind: Kind,
+        value: &impl Serialize,
+        skips_duplicate: bool,
+    ) -> PushOutcome {
         let mut inner = lock(&self.inner);
         let Some(inner) = inner.as_mut().filter(|inner| !inner.broken && !inner.concluded) else {
             return PushOutcome::Closed;
@@ -119,10 +141,17 @@ impl Connection {
         if let Err(problem) = frame::append(kind, value, inner.body_max, &mut inner.waiting) {
             return PushOutcome::Unsendable(problem);
         }
+        if skips_duplicate && inner.duplicates.contains(&inner.waiting[before..]) {
+            inner.waiting.truncate(before);
+            return PushOutcome::Queued;
+        }
         let due = inner.waiting.len();
         if !inner.share.resize(due) {
             inner.waiting.truncate(before);
             return PushOutcome::Full(due);
+        }
+        if skips_duplicate {
+            inner.duplicates.insert(&inner.waiting[before..], before - inner.written);
         }
         if before == 0 { PushOutcome::NeedsFlush } else { PushOutcome::Queued }
     }
@@ -256,7 +285,10 @@ impl Inner {
             };
             match wrote {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => self.written += count,
+                Ok(count) => {
+                    self.written += count;
+                    self.duplicates.advance(count);
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
