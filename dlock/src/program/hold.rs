@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use dlock::FencingToken;
 use dlock::client::ErrorKind;
-use dlock::reentrant::Lost;
+use dlock::reentrant::{LockError, Lost};
+use dlock::{Error, FencingToken};
 
 /// The reason for a loss that the lock service has not confirmed.
 pub(crate) const NOT_RENEWED: &str = "the lease was not renewed in time";
@@ -49,11 +49,16 @@ impl Hold {
 
     pub(crate) fn release(self) -> Release {
         match self {
-            Self::Cluster { guard, .. } => match (guard.lease().err(), guard.release().wait()) {
+            Self::Cluster { guard, .. } => match (guard.lease(), guard.release().wait()) {
                 // A successful release proves that no other owner has held the lock in the meantime.
-                (None | Some(Lost { is_certain: false, .. }), Ok(())) => Release::Confirmed,
-                (None, Err(error)) => Release::Failed(error.into()),
-                (Some(_), _) => Release::Lost,
+                (Ok(_) | Err(Lost { is_certain: false, .. }), Ok(())) => Release::Confirmed,
+                // The lease cannot have expired, so the lock was taken away, for example by a recovery.
+                (
+                    Ok(lease),
+                    Err(LockError::Refused(Error::NotHolder | Error::StaleToken { .. })),
+                ) if platform::now() < lease.valid_until => Release::Lost,
+                (Ok(_), Err(error)) => Release::Failed(error.into()),
+                (Err(_), _) => Release::Lost,
             },
             Self::Backend(guard) => match guard.release().wait() {
                 Ok(()) => Release::Confirmed,

@@ -59,3 +59,28 @@ fn lock_is_regained_after_a_service_outage() {
     assert!(holder.wait().success());
     assert!(!said.lock().expect("not poisoned").contains("cannot release"));
 }
+
+/// The command ends before the first renewal, so only the release can reveal the loss.
+#[test]
+fn loss_that_the_release_reveals_overrides_the_exit_code() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let ports = Ports::reserve(1).expect("free ports");
+    let nodes = ports.nodes();
+    let service = run(1, &nodes, &directory.path().join("first"));
+    let client = |words: &[&str]| {
+        let mut command = Command::new(DLOCK);
+        command.args(words).env("COORD_CLUSTER", "dev").env("COORD_NODES", &nodes);
+        command
+    };
+    let mut command =
+        client(&["lock", "--ttl", "10m", "sky", "--", "sh", "-c", "echo begun >&2; cat"]);
+    let mut holder = Process::start(command.stdin(Stdio::piped()).stderr(Stdio::piped()));
+    let said = listen(holder.child().stderr.take().expect("it is piped"));
+    eventually("the command does not begin", || said.lock().expect("not poisoned").find("begun"));
+    drop(service);
+    let _service = run(1, &nodes, &directory.path().join("second"));
+    let is_up = || client(&["status"]).output().expect("it starts").status.success();
+    eventually("the new cluster does not serve", || is_up().then_some(()));
+    drop(holder.child().stdin.take());
+    assert_eq!(holder.wait().code(), Some(76), "{said:?}");
+}
