@@ -256,3 +256,20 @@ fn term_is_a_tenth_shorter_than_the_lease() {
         );
     }
 }
+
+/// The requests of other tests drive the nodes, which would hide a missing timer.
+#[test]
+fn waiting_candidate_gets_its_reply_without_further_input() {
+    let Service { mut sim, .. } = Service::new(Config::default(), 1);
+    sim.inject(&Fault::Crash { node: n(2) }).unwrap();
+    sim.inject(&Fault::Crash { node: n(3) }).unwrap();
+    let wait = TIMEOUT / 7;
+    let request = CandidateRequest::Campaign { ticket: 1, value: String::new(), wait };
+    let sent = sim.now();
+    sim.submit(n(1), Extended::Extension(request));
+    let outcome = sim.poll(sent + 2 * wait).map(|it| it.outcome);
+    assert!(
+        matches!(outcome, Some(Ok(Extended::Extension(CandidateReply::Waiting { .. })))),
+        "{outcome:?}"
+    );
+}

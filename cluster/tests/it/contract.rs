@@ -233,3 +233,15 @@ fn rng_output_for_a_seed_matches_pinned_values() {
     assert_eq!(rng.index(0), 0);
     assert_eq!(rng.span(Duration::from_nanos(5)..=Duration::from_nanos(5)).as_nanos(), 5);
 }
+
+#[test]
+fn resumed_effects_continue_the_count_and_the_time_budget() {
+    let [mut outer, mut part] = [(); 2].map(|()| cluster::Effects::<(), u8, (), ()>::new());
+    outer.set_patience(Duration::from_millis(7));
+    let first = outer.persist(1);
+    part.resume(&outer);
+    assert_eq!((part.persisted(), part.patience()), (first, outer.patience()));
+    let second = part.persist(2);
+    outer.append(&mut part);
+    assert_eq!((second.0, outer.persisted(), outer.as_slice().len()), (first.0 + 1, second, 2));
+}
