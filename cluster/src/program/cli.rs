@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `run` | [`Serving`]: the options for running a node as a process |
 //! | `dev` | [`Dev`]: a local cluster of such processes in a single terminal, for experiments |
+//! | `backup` | [`BackupTarget`]: a new file, or standard output |
 //! | `recover` | [`RecoverArgs`]: the surviving node and the new membership after the loss of a majority |
 //! | `completions`, `man` | [`Manual`]: shell completions and the man page |
 //! | client commands | [`ClusterArgs`]: the cluster name, node addresses, certificates and timeout |
@@ -13,6 +14,7 @@
 //! Redis frontend, and [`RedisSecurity`] adds TLS and a password.
 
 mod arguments;
+mod backup;
 mod dev;
 mod exit;
 mod failure;
@@ -28,6 +30,7 @@ mod table;
 mod values;
 
 pub use arguments::arguments;
+pub use backup::BackupTarget;
 pub use dev::{Dev, Trial};
 pub use exit::{EXIT_CODES, Exit, Unhealthy};
 pub use failure::Failure;

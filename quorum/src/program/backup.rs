@@ -4,11 +4,9 @@ mod format;
 pub(crate) mod restore;
 
 use std::io::{BufWriter, Write};
-use std::path::PathBuf;
 
 use anyhow::Context;
-use cluster::cli::{ClusterArgs, say};
-use platform::fs::{self, File};
+use cluster::cli::{BackupTarget, ClusterArgs};
 use quorum::{Call, Key, Keyspace, Read, Store, StoreError};
 
 use self::format::Writer;
@@ -36,20 +34,19 @@ pub(crate) struct Backup {
     cluster: ClusterArgs,
     #[command(flatten)]
     only: KeyspaceArg,
-    /// The file to create. It must not exist yet
-    file: PathBuf,
+    #[command(flatten)]
+    target: BackupTarget,
 }
 
 impl Backup {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let (store, path) = (store_of_all_nodes(&self.cluster)?, &self.file);
-        let count = fs::create_atomically(path, "backup", |file| self.write(&store, file))
-            .with_context(|| format!("{} was not written", path.display()))?;
-        Ok(say!("{count} keys")?)
+        let (store, target) = (store_of_all_nodes(&self.cluster)?, &self.target);
+        let count = target.write(|to| self.write(&store, to)).with_context(|| target.failure())?;
+        Ok(target.report(format_args!("{count} keys"))?)
     }
 
     /// Writes the backup to `file`. Returns the number of keys.
-    fn write(&self, store: &Store, file: &mut File) -> anyhow::Result<u64> {
+    fn write(&self, store: &Store, file: &mut dyn Write) -> anyhow::Result<u64> {
         let mut writer = Writer::new(BufWriter::new(file));
         let window = window::of_store(store).min(keys_in_flight());
         for (index, &keyspace) in Keyspace::ALL.iter().enumerate() {

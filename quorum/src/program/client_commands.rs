@@ -19,7 +19,7 @@ pub(crate) fn exit(error: &anyhow::Error) -> Exit {
     if error.is::<Undecided>() {
         return Exit::Unknown;
     }
-    match error.downcast_ref() {
+    let exit = match error.downcast_ref() {
         Some(StoreError::Refused(error)) => match error {
             Error::Unavailable { .. } | Error::TimedOut { .. } | Error::Overloaded { .. } => {
                 Exit::Unavailable
@@ -30,6 +30,12 @@ pub(crate) fn exit(error: &anyhow::Error) -> Exit {
         Some(StoreError::NoAnswer(error)) => Exit::of_call(error),
         Some(StoreError::Mismatch) => Exit::Unknown,
         None => Exit::of(error.as_ref()),
+    };
+    // These codes promise that nothing was done.
+    match exit {
+        Exit::Usage if error.is::<Incomplete>() => Exit::No,
+        Exit::Unavailable if error.is::<Incomplete>() => Exit::Unknown,
+        exit => exit,
     }
 }
 
@@ -261,3 +267,8 @@ impl Keys {
 #[derive(Debug, thiserror::Error)]
 #[error("the change may still take effect: run the command again, or check with `quorum layout`")]
 pub(crate) struct Undecided;
+
+/// The context of an error that has stopped a restore, with its progress. Keys beyond that may have been written too.
+#[derive(Debug, thiserror::Error)]
+#[error("the restore stopped: {0}")]
+pub(crate) struct Incomplete(pub(crate) String);

@@ -55,6 +55,9 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
     let whole = fs::read_to_string(&path).expect("the file exists");
     assert_eq!(verify(whole.as_bytes()), (Some(0), "2 keys\n".to_owned()));
 
+    let streamed = dev.command("backup", &["-"]).stdout(Stdio::piped()).output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&streamed.stdout), whole);
+
     answers(&dev, 0, "SET a new", "+OK");
     let flipped = whole.replace("100.00", "900.00");
     for (damaged, expected) in [(&*flipped, "checksum"), (&whole[..whole.len() - 80], "at byte")] {
@@ -80,7 +83,8 @@ fn restore_reports_its_progress_and_resumes_with_skip() {
         piped(dev.command("restore", &[options, &["-"]].concat()), &without_checksum(keys))
     };
     let (code, said) = restore(&[], &keys);
-    assert!(code != Some(0) && said.contains("has no checksum"), "{said}");
+    assert!(code == Some(1) && said.contains("has no checksum"), "{said}");
+    assert!(said.contains("raise --value-max"), "{said}");
     assert!(said.contains("1000 of 1500 keys are restored"), "{said}");
     assert!(said.contains("(resume with --skip 1200): cannot write key1200"), "{said}");
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
-use cluster::cli::{ClusterArgs, node, say};
+use cluster::cli::{BackupTarget, ClusterArgs, node, say};
 use cluster::net::lineage::Lineage;
 use cluster::{Members, NodeId};
 use raft::backup::{Reader, Restore, download_from};
@@ -20,8 +20,8 @@ pub(crate) enum Command {
     Backup {
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// The file to create. It must not exist yet
-        file: PathBuf,
+        #[command(flatten)]
+        target: BackupTarget,
     },
     /// Check that a backup is complete and undamaged
     Verify {
@@ -58,20 +58,20 @@ pub(crate) struct RestoreArgs {
 
 impl Command {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let summary = match self {
-            Self::Backup { cluster, file } => {
+        match self {
+            Self::Backup { cluster, target } => {
                 let caller = cluster.caller::<Service<Map>>()?;
-                platform::fs::create_atomically(&file, "backup", |to| {
-                    download_from(&caller, cluster.timeout, to)
-                })
-                .with_context(|| format!("{} was not written", file.display()))?
+                let summary = target.write(|to| download_from(&caller, cluster.timeout, to));
+                Ok(target.report(summary.with_context(|| target.failure())?)?)
             }
-            Self::Verify { file } => Reader::open_as(&file, &[KIND, crate::durable::BACKUP_KIND])
-                .and_then(Reader::verify)
-                .with_context(|| file.display().to_string())?,
-            Self::Restore(restore) => return restore.run(),
-        };
-        Ok(say!("{summary}")?)
+            Self::Verify { file } => {
+                let summary = Reader::open_as(&file, &[KIND, crate::durable::BACKUP_KIND])
+                    .and_then(Reader::verify)
+                    .with_context(|| file.display().to_string())?;
+                Ok(say!("{summary}")?)
+            }
+            Self::Restore(restore) => restore.run(),
+        }
     }
 }
 

@@ -8,11 +8,11 @@ use anyhow::{Context, ensure};
 use cluster::InvalidConfig;
 use cluster::cli::{ClusterArgs, complain, say};
 use platform::fs::{self, File, Mode};
-use quorum::{Key, Keyspace, Request, Store};
+use quorum::{Error, Key, Keyspace, Request, Store, StoreError};
 
 use super::format::{Item, Lasting, Reader};
 use super::{again, keys_in_flight};
-use crate::program::client_commands::store;
+use crate::program::client_commands::{Incomplete, store};
 use crate::program::in_flight::InFlight;
 use crate::program::keyspace::KeyspaceArg;
 use crate::program::names::named;
@@ -66,7 +66,7 @@ impl Restore {
         file.rewind().with_context(|| format!("cannot read {}", path.display()))?;
         let mut progress = Progress { done: self.skip, total, bytes: 0, reported: None };
         let expired = self.write_keys(&store, Reader::new(BufReader::new(file)), &mut progress);
-        let expired = expired.with_context(|| format!("the restore stopped: {progress}"))?;
+        let expired = expired.with_context(|| Incomplete(progress.to_string()))?;
         Ok(say!("{} keys, and {expired} that have expired", total - self.skip - expired)?)
     }
 
@@ -96,7 +96,13 @@ impl Restore {
     ) -> anyhow::Result<u64> {
         let wait = |request: &Request, key: &Key, call| {
             let written = again(call, || store.ask(request.clone()));
-            written.with_context(|| format!("cannot write {key}"))
+            let remedy = match written {
+                Err(StoreError::Refused(Error::TooLarge { .. })) => {
+                    " (raise --value-max on all nodes, or skip this key too)"
+                }
+                _ => "",
+            };
+            written.with_context(|| format!("cannot write {key}{remedy}"))
         };
         // Requests are awaited in file order, so all earlier keys have been restored too.
         let mut complete = |(request, key, call, position, bytes)| -> anyhow::Result<()> {
