@@ -73,6 +73,10 @@ impl Node for Elector {
         Bully::settings(config, members)
     }
 
+    fn configured_voters(config: &Config, members: &Members) -> Option<Members> {
+        Bully::configured_voters(config, members)
+    }
+
     fn boot(
         config: &Config,
         boot: Boot<Record>,

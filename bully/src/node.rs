@@ -220,6 +220,10 @@ impl Node for Bully {
         config.settings().with("nodes", format_args!("{:?}", members.as_slice()))
     }
 
+    fn configured_voters(config: &Config, members: &Members) -> Option<Members> {
+        config.is_guarded().then(|| members.clone())
+    }
+
     fn boot(
         config: &Config,
         boot: Boot<Record>,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    Access, Boot, CorruptRecords, Effect, Effects, EffectsOf, Extended, Gate, Input, InputOf,
-    InvalidConfig, Members, Node, NodeId, Now, Redirect, Settings, Standing, Timestamp,
+    Access, Boot, CATCHING_UP, CorruptRecords, Effect, Effects, EffectsOf, Extended, Gate, Input,
+    InputOf, InvalidConfig, Members, Node, NodeId, Now, Redirect, Settings, Standing, Timestamp,
 };
 
 use crate::config::Config;
@@ -114,6 +114,10 @@ impl<N: Inner> Node for Reconfigurable<N> {
         }
     }
 
+    fn configured_voters(config: &Self::Config, _members: &Members) -> Option<Members> {
+        config.initial.clone()
+    }
+
     fn joining(config: Self::Config) -> Self::Config {
         ReconfigurableConfig::joining(config.config)
     }
@@ -199,7 +203,9 @@ impl<N: Inner> Node for Reconfigurable<N> {
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
-        self.inner.gauges()
+        let mut gauges = self.inner.gauges();
+        gauges.push((CATCHING_UP, u64::from(self.voters().is_none())));
+        gauges
     }
 
     fn problem(&self) -> Option<String> {
@@ -208,7 +214,7 @@ impl<N: Inner> Node for Reconfigurable<N> {
             // Until the first change, only the configuration records the voters.
             None if self.promise.is_some() => Some(
                 "it is not a voter, because it does not know the initial voters: if it is one of them, start it \
-                 with `--nodes` and without `--join`",
+                 with `--nodes` and without `--join`, and otherwise run `members add`",
             ),
             _ => Some("it is not a voter"),
         };

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use testkit::metrics::{scrape, value};
 use testkit::{Fleet, eventually, has_roster, previous_release};
 
 use crate::BULLY;
@@ -55,12 +56,56 @@ fn founder_that_starts_with_join_after_a_move_names_the_remedy() {
     (2..=3).for_each(|id| fleet.start(new, id, ""));
     let first = epoch(&fleet, new, 3);
     fleet.run(new, &format!("members move 1={}", fleet.address(4)));
-    fleet.start(new, 3, &format!("--join {}", fleet.address(2)));
+    let health = fleet.front(3);
+    fleet.start(new, 3, &format!("--join {} --metrics-addr {health}", fleet.address(2)));
     eventually("the log names no remedy", || {
         fs::read_to_string(fleet.data(3).with_extension("log")).ok()?.find("without `--join`")
     });
+    assert_eq!(value(&scrape(health.port()), r#"cluster_catching_up{node="n3"}"#), 1.0);
     fleet.start(new, 3, "");
     assert!(epoch(&fleet, new, 3) > first);
+}
+
+#[test]
+fn member_lists_only_itself_once_the_others_are_declared_gone() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    (1..=3).for_each(|id| fleet.start(new, id, "--priorities 1=5"));
+    let first = epoch(&fleet, new, 1);
+    (1..=3).for_each(|id| fleet.stop(id));
+    let alone = format!("--nodes {}", fleet.nodes(1));
+    fleet.start(new, 1, &alone);
+    assert!(!fleet.wait(1).success());
+    let (log, file) = (fleet.data(1).with_extension("log"), fleet.data(1).join("voters"));
+    let log = fs::read_to_string(log).expect("a log");
+    assert!(log.contains(&format!("delete {}", file.display())), "{log}");
+    fs::remove_file(file).expect("the file exists");
+    fleet.start(new, 1, &alone);
+    assert!(epoch(&fleet, new, 1) > first);
+}
+
+#[test]
+fn node_joins_after_a_first_start_with_a_longer_list() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    epoch(&fleet, new, 3);
+    fleet.start(new, 4, &format!("--nodes {}", fleet.nodes(4)));
+    eventually("n4 does not boot", || {
+        fs::read_to_string(fleet.data(4).with_extension("log")).ok()?.find(" up ")
+    });
+    join_fourth(&mut fleet, "");
+}
+
+#[test]
+fn wrong_move_of_a_single_node_is_undone_at_its_real_address() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    fleet.start(new, 1, &format!("--nodes {}", fleet.nodes(1)));
+    for host in [2, 1] {
+        fleet.run(
+            new,
+            &format!("members --nodes {} move 1={}", fleet.address(1), fleet.address(host)),
+        );
+    }
+    fleet.run(new, &format!("leader --nodes {}", fleet.address(1)));
 }
 
 #[test]

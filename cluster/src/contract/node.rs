@@ -24,7 +24,7 @@ pub const LAST_INDEX: &str = "log entries";
 /// witness. A server uses it to refuse a recovery that has run on a survivor with an older log.
 pub const LAST_TERM: &str = "last term";
 
-/// The name of the gauge that is non-zero while a node follows a leader, but has not caught up since it started.
+/// The name of the gauge that is non-zero while a node has not caught up with its leader since it started.
 ///
 /// While the gauge is non-zero, the node is not ready.
 pub const CATCHING_UP: &str = "catching up";
@@ -99,6 +99,13 @@ pub trait Node: Sized + Send + 'static {
     /// Returns the settings that must be equal on all nodes. By default there are none.
     fn settings(_config: &Self::Config, _members: &Members) -> Settings {
         Settings::new()
+    }
+
+    /// Returns the voters if the options of a start determine them, instead of the node's records. The default is `None`.
+    ///
+    /// A server with a directory refuses to start if the result omits a majority of the voters of the previous start.
+    fn configured_voters(_config: &Self::Config, _members: &Members) -> Option<Members> {
+        None
     }
 
     /// Creates the node from the records on its disk, either at the first start or after a crash.

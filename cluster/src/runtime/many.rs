@@ -284,6 +284,10 @@ impl<N: Node> Node for Many<N> {
         each.next().filter(|first| each.all(|other| other == *first)).unwrap_or_default()
     }
 
+    fn configured_voters(config: &Self::Config, members: &Members) -> Option<Members> {
+        config.groups.values().find_map(|its| N::configured_voters(its, members))
+    }
+
     fn message_max(config: &Self::Config) -> usize {
         let largest = config.groups.values().map(N::message_max).max().unwrap_or(0);
         largest.max(config.bundle_max())

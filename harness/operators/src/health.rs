@@ -25,7 +25,7 @@ pub(crate) fn roster(site: &Site, host: HostId) -> BTreeMap<Id, String> {
 }
 
 /// Returns the number of nodes that vote or hold data, according to the node `id` on `host`.
-fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
+pub(crate) fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
     match site.program {
         Program::Raft | Program::Dlock => site.metric(host, "cluster_voters").map(|it| it as usize),
         Program::Bully => Some(table(site, host, "voters").get(&id)?.split(", ").count()),

@@ -53,7 +53,12 @@ impl Operator {
         let slips = self.mistake == Some(mistake)
             && (matches!(
                 mistake,
-                Mistake::WrongMachine | Mistake::OmitPeers | Mistake::FoundApart
+                Mistake::WrongMachine
+                    | Mistake::OmitPeers
+                    | Mistake::OmitList
+                    | Mistake::ListFirst
+                    | Mistake::RecoverNeedlessly
+                    | Mistake::FoundApart
             ) || self.rng.below(5) < 2);
         if slips {
             self.site.note(format_args!("# mistake: {what}"));

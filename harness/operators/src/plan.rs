@@ -40,8 +40,14 @@ pub(crate) enum Mistake {
     Mistype,
     /// Starts a node with its earlier arguments, or without an option that its peers have.
     OldCommandLine,
-    /// Starts a replacement without `--join`, and with only its own address.
+    /// Starts a replacement or a member without `--join`, and with only its own address.
     OmitPeers,
+    /// Restarts a member with `--join` in place of its list.
+    OmitList,
+    /// Starts a further machine with a longer list, and then corrects that to `--join`.
+    ListFirst,
+    /// Recovers the cluster from a stopped member, although the others serve.
+    RecoverNeedlessly,
     /// Starts a further machine by itself, so that it founds its own cluster before it is added.
     FoundApart,
     WrongDirectory,
@@ -149,6 +155,12 @@ impl Step {
             (Replace, Some(OldCommandLine)) if !has_faults && !seed.is_multiple_of(3) => {
                 Some(OmitPeers)
             }
+            (Restart, Some(SwitchOn)) if seed % 4 == 0 => Some(OmitPeers),
+            (Restart, Some(SwitchOn)) if seed % 4 == 1 => Some(OmitList),
+            (Restart, Some(SwitchOn)) if seed % 4 == 2 && program.has_log() => {
+                Some(RecoverNeedlessly)
+            }
+            (Add, Some(SwitchOn)) if seed % 2 == 0 => Some(ListFirst),
             (Add | Swap, Some(OldCommandLine)) => Some(FoundApart),
             _ => mistake,
         };

@@ -13,7 +13,7 @@ pub(crate) use self::machines::ALERT;
 pub(crate) use self::restarts::found;
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled, has_peers};
-use crate::plan::Procedure;
+use crate::plan::{Mistake, Procedure};
 use crate::site::{DATA, HostId, SECOND, Site};
 
 /// Performs a procedure during which the cluster keeps serving.
@@ -40,6 +40,9 @@ pub(crate) fn perform(
     clients: &mut Clients,
 ) -> Result<(), Stalled> {
     match procedure {
+        Procedure::Restart if operator.is_prone_to(Mistake::RecoverNeedlessly) => {
+            recovery::recover_needlessly(operator)
+        }
         Procedure::Restore => restarts::restore(operator, clients),
         Procedure::Recover => recovery::recover(operator, clients),
         Procedure::Recreate => restarts::recreate(operator, clients),

@@ -184,3 +184,13 @@ fn operator_finds_a_replacement_that_founds_its_own_cluster() {
 fn operator_finds_a_listed_node_of_another_cluster() {
     hunt(Program::Dlock, Bug::ListsForeignNodes, "FoundApart");
 }
+
+#[test]
+fn operator_finds_a_recovery_that_displaces_a_changed_cluster() {
+    hunt(Program::Raft, Bug::MissesUnknownRivals, "RecoverNeedlessly");
+}
+
+#[test]
+fn operator_finds_a_member_that_elects_itself_alone() {
+    hunt(Program::Bully, Bug::TrustsShortLists, "Restart+OmitPeers");
+}

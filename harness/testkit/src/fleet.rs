@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use crate::{Ports, Process, ProcessExt, eventually};
 
@@ -78,6 +78,11 @@ impl Fleet {
         let Some(mut process) = self.running.remove(&id) else { return };
         let status = process.terminate();
         assert!(status.success(), "n{id}: {status}");
+    }
+
+    /// Waits until node `id` exits by itself.
+    pub fn wait(&mut self, id: u16) -> ExitStatus {
+        self.running.remove(&id).expect("the node was started").wait()
     }
 
     /// Repeats a client command until it exits with `code` and its output satisfies `check`. Returns the output.

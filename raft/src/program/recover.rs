@@ -74,6 +74,7 @@ fn report(index: LogIndex, skipped: &Skipped) -> anyhow::Result<()> {
         "deleted the entry at {index}: if it was an acknowledged write, that write is lost, and later commands apply \
          without it"
     )?;
+    say!("repeat this on every node before you start any, or their maps will differ")?;
     say!(
         "the original journal is in {}: to undo this, restore it before any node starts",
         skipped.backup.display()

@@ -27,6 +27,12 @@ pub enum SkipError {
         /// The index that was given.
         index: LogIndex,
     },
+    /// The entry changes the members, and contains no command. Nothing was changed.
+    #[error("the entry {index} is a configuration, expected a command: check the index")]
+    Configuration {
+        /// The index that was given.
+        index: LogIndex,
+    },
     /// The new journal could not be written.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -85,19 +91,25 @@ pub fn skip<S: StateMachine>(
         mended
     };
     let (old, mut records) = Journal::<Record<S::Command>>::open_mending(&path, mend)?;
-    let mut found = false;
+    let (mut found, mut is_configuration) = (false, false);
     for record in &mut records {
         let entries = match record {
             Record::Entries(entries) | Record::Rest(entries) => entries,
             Record::Checkpoint(checkpoint) => &mut checkpoint.entries,
             _ => continue,
         };
-        is_changed |=
-            entries.iter().any(|it| it.index == index && !matches!(it.payload, Payload::Noop));
+        // A later record replaces the entry of an earlier one.
+        if let Some(entry) = entries.iter().find(|it| it.index == index) {
+            is_changed |= !matches!(entry.payload, Payload::Noop);
+            is_configuration = matches!(entry.payload, Payload::Configuration(_));
+        }
         found |= blank(entries, index);
     }
     if !found {
         return Err(SkipError::NoEntry { index });
+    }
+    if is_configuration {
+        return Err(SkipError::Configuration { index });
     }
     let is_in_snapshot = covered(&records) >= index;
     let (new, backup) = siblings(&path, index);

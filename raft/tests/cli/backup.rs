@@ -49,6 +49,17 @@ fn restored_cluster_refuses_an_old_node_and_accepts_an_empty_one() {
 }
 
 #[test]
+fn backup_goes_to_standard_output() {
+    let nodes = Nodes::start_each(1, |_| Vec::new()).seeded();
+    let mut command = raft(["backup", "--cluster", "tests", "--nodes", &nodes.named(), "-"]);
+    command.current_dir(&nodes.directory);
+    let (ended, _) = output(command);
+    fs::write(nodes.directory.path().join("file"), ended.stdout).unwrap();
+    assert_eq!(check(&nodes, "verify file", 0), String::from_utf8_lossy(&ended.stderr));
+    assert!(ended.status.success() && !nodes.directory.path().join("-").exists());
+}
+
+#[test]
 fn mistakes_are_reported_and_create_nothing() {
     let mut nodes = Nodes::start_each(1, |_| Vec::new()).seeded();
     back_up(&nodes);
@@ -60,6 +71,8 @@ fn mistakes_are_reported_and_create_nothing() {
     for (words, code, expected) in [
         (&*format!("{backup} file"), 1, "expected a new file"),
         (&format!("{backup} new"), 69, "new was not written"),
+        ("run --cluster tests --id 1 --nodes 1=127.0.0.1:1 --data 1/journal", 1, "use its parent"),
+        ("recover --id 1 --nodes 1 --data 1 --skip 1", 1, "is a configuration"),
         ("verify short", 1, "short: the backup is truncated"),
         ("verify 1/identity", 1, "not a backup"),
         ("restore --data new --id 1 --voters 1 short", 1, "truncated"),

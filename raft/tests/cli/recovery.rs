@@ -23,7 +23,10 @@ fn survivor_recovers_after_permanent_loss_of_the_majority() {
     };
     let recover = |words: &[&str]| recover_as("1", words);
     let (done, said) = recover(&["--survivors", "1"]);
-    assert!(!done && said.contains("locked, expected nobody else"), "{said}");
+    assert!(
+        !done && said.contains("locked, expected nobody else") && said.contains("stop the process"),
+        "{said}"
+    );
     nodes.kill(0);
     let (done, said) = recover_as("2", &["--go-on-with", "2"]);
     assert!(!done && said.contains("is that of n1, expected that of n2"), "{said}");

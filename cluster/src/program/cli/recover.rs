@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::{Failure, node};
 use crate::runtime::net::{
-    DataDirError, Succession, accept_old_copy, forget_lost, owner_of, read_succession,
-    store_succession,
+    DataDirError, Succession, accept_old_copy, check_unused, forget_lost, owner_of,
+    read_succession, store_succession,
 };
 use crate::{InvalidConfig, Members, NodeId};
 
@@ -41,6 +41,7 @@ impl RecoverArgs {
             return Err(InvalidConfig::new("data", found, expected).into());
         }
         let members = Members::new(nodes.iter().copied())?;
+        check_unused(data)?;
         if !self.survivors.is_empty() {
             // The operator has chosen this directory's data, even if it is a backup.
             accept_old_copy(data)?;

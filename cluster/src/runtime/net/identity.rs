@@ -8,3 +8,4 @@ pub mod lineage;
 pub(crate) mod marks;
 pub(crate) mod origin;
 pub(crate) mod succession;
+pub(crate) mod voters;

@@ -43,6 +43,10 @@ pub enum Bug {
     FoundsAlone,
     /// A node of another cluster with the same name can join, or be added.
     ListsForeignNodes,
+    /// A recovered node looks for serving nodes only at the addresses that it knows.
+    MissesUnknownRivals,
+    /// A node with data starts with a list of voters that omits a majority of its cluster.
+    TrustsShortLists,
 }
 
 #[cfg(feature = "mutants")]
@@ -66,6 +70,8 @@ impl Bug {
         Self::AdmitsDoubles,
         Self::FoundsAlone,
         Self::ListsForeignNodes,
+        Self::MissesUnknownRivals,
+        Self::TrustsShortLists,
     ];
 }
 

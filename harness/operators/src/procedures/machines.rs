@@ -29,8 +29,29 @@ pub(super) fn restart(operator: &mut Operator) -> Result<(), Stalled> {
             line = operator.site.listing_line(id);
         }
         operator.stop(host);
+        start_with_other_peers(operator, id, host)?;
         operator.start(host, &line);
         operator.await_ready(host)?;
+    }
+    Ok(())
+}
+
+/// May start a member with only its own address, or with only `--join`. It must then be a full member, or not be ready.
+fn start_with_other_peers(operator: &mut Operator, id: Id, host: HostId) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    if site.members().len() < 3 {
+        return Ok(());
+    } else if operator.slips(Mistake::OmitPeers, "the node lists only itself") {
+        site.start(host, &listing(id, [(id, site.address(host))]));
+    } else if operator.slips(Mistake::OmitList, "`--join` replaces the list") {
+        site.start(host, &site.joining_line(id, host));
+    } else {
+        return Ok(());
+    }
+    operator.await_ready(host)?;
+    if health::active_count(&site, id, host) == Some(1) {
+        site.ledger()
+            .fail("a second cluster serves", format!("db-{host} is ready without its peers"));
     }
     Ok(())
 }
@@ -152,7 +173,17 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
         list_foreign(operator);
     }
     let (site, (id, host)) = (operator.site.clone(), new_member(operator));
-    if site.program == Program::Bully || operator.rng.below(3) > 0 {
+    if operator.slips(Mistake::ListFirst, "the new node first starts with a longer list") {
+        site.start(host, &site.listing_line(id));
+        sleep(operator.rng.span(Duration::ZERO..=ALERT));
+        operator.start(host, &site.joining_line(id, host));
+        let is_member = operator.await_ready(host).is_ok()
+            && (site.program == Program::Quorum
+                || health::active_count(&site, id, host) == Some(site.members().len()));
+        if !is_member {
+            site.ledger().fail("a corrected node does not join", format!("n{id} on db-{host}"));
+        }
+    } else if site.program == Program::Bully || operator.rng.below(3) > 0 {
         operator.start(host, &site.joining_line(id, host));
     } else {
         operator.start(host, &site.listing_line(id));

@@ -2,9 +2,10 @@
 
 use platform::thread::sleep;
 
-use super::machines::{add, lose};
+use super::machines::{ALERT, add, add_machine, lose, pick_member, remove_machine};
 use super::restarts::until_serving;
 use crate::clients::{Clients, TTL};
+use crate::health;
 use crate::operator::{Operator, Stalled};
 use crate::plan::Mistake;
 use crate::program::Program;
@@ -91,6 +92,36 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         Ok(())
     });
     recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
+}
+
+/// Takes a stopped member for the only survivor. The others keep serving, and may have been replaced since it stopped.
+pub(super) fn recover_needlessly(operator: &mut Operator) -> Result<(), Stalled> {
+    let (site, (id, host)) = (operator.site.clone(), pick_member(operator));
+    let (old, mut all) = (site.members(), site.member_ids());
+    if old.len() < 3 {
+        return add(operator);
+    }
+    site.stop(host);
+    sleep(ALERT);
+    let (added, replaces, knows_them) =
+        (operator.rng.index(old.len()), operator.coin(), operator.coin());
+    let mut others = old.into_iter().filter(|it| it.0 != id);
+    let changed = (0..added).try_for_each(|_| {
+        let (new, _) = add_machine(operator)?;
+        all.extend(knows_them.then(|| format!(",{new}")));
+        others.next().filter(|_| replaces).map_or(Ok(()), |it| remove_machine(operator, it))
+    });
+    if changed.is_ok()
+        && operator.slips(Mistake::RecoverNeedlessly, "the other nodes are taken for lost")
+    {
+        site.run(host, &format!("recover --data {DATA} --id {id} --nodes {all} --survivors {id}"));
+    }
+    operator.start(host, &site.host(host, |it| it.right_line.clone()));
+    if operator.await_ready(host).is_ok() && health::active_count(&site, id, host) == Some(1) {
+        site.ledger()
+            .fail("a second cluster serves", format!("db-{host} has displaced its cluster"));
+    }
+    changed
 }
 
 /// Returns `true` if the last words of a member ask for a recovery on `id`.

@@ -50,6 +50,8 @@ pub struct Remote<N: NetNode> {
     /// The node in this process, if there is one.
     local: Option<Local<N>>,
     nearest: NodeId,
+    /// The addresses without ids that the client was given.
+    seeds: Vec<Address>,
     net: Arc<NetContext>,
     _reactor: Reactor,
 }
@@ -104,7 +106,7 @@ impl<N: NetNode> Remote<N> {
         let (names, limits) = ((server.cluster.clone(), N::PATTERN), server.limits.clone());
         let net =
             NetContext::new(names, Initiator::Client, limits, server.tls.clone(), server.resolve);
-        Self::start(roster, Some(local), net)
+        Self::start(roster, Some(local), Vec::new(), net)
     }
 
     /// Returns a callback that passes a roster to this client, and returns `false` once the client is gone.
@@ -116,6 +118,7 @@ impl<N: NetNode> Remote<N> {
     fn start(
         roster: Roster,
         local: Option<Local<N>>,
+        seeds: Vec<Address>,
         net: Arc<NetContext>,
     ) -> Result<Arc<Self>, StartError> {
         let here = local.as_ref().map(|local| local.id);
@@ -129,7 +132,7 @@ impl<N: NetNode> Remote<N> {
         let reactor =
             prepared.start("net client", Box::new(ClientHandler::new(Arc::clone(&table))));
         let _reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
-        Ok(Arc::new(Self { table, local, nearest, net, _reactor }))
+        Ok(Arc::new(Self { table, local, nearest, seeds, net, _reactor }))
     }
 
     /// Returns the known nodes with their addresses, in ascending order. A new client blocks for at most `patience` until
@@ -163,8 +166,12 @@ impl<N: NetNode> Remote<N> {
         let begun = platform::now();
         let left = || timeout.saturating_sub(platform::since(begun));
         let nodes = self.nodes(timeout / 2);
-        let addresses: Vec<_> =
+        let mut addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
+        // No other node could correct the mistyped address of a single node.
+        if let [(_, listed)] = &nodes[..] {
+            addresses.extend(self.seeds.iter().filter(|it| *it != listed).cloned());
+        }
         if let RosterChange::Add(_, address) | RosterChange::Move(_, address) = change {
             self.check_lineage(address, &addresses, left())?;
         }
@@ -267,7 +274,7 @@ impl<N: NetNode> RemoteBuilder<N> {
     /// name cannot be used with TLS. Returns [`StartError::System`] if the OS is out of threads or file descriptors.
     /// It also returns that variant, with a [`RosterError`] inside, if there are seeds and no node sends its roster.
     pub fn connect(self) -> Result<Arc<Remote<N>>, StartError> {
-        let Self { cluster, nodes, limits, tls, resolve, mut seeds, discovery_timeout, .. } = self;
+        let Self { cluster, nodes, limits, tls, resolve, seeds, discovery_timeout, .. } = self;
         let mut roster = Roster::checked(nodes)?;
         limits.validate()?;
         if let Some(tls) = &tls {
@@ -275,13 +282,13 @@ impl<N: NetNode> RemoteBuilder<N> {
         }
         let net = NetContext::new((cluster, N::PATTERN), Initiator::Client, limits, tls, resolve);
         if !seeds.is_empty() {
-            seeds.extend(roster.nodes().map(|(_, address)| address));
-            let fetched = RosterClient::connect(&net, None, &seeds, discovery_timeout)
+            let known = Vec::from_iter(seeds.iter().cloned().chain(roster.nodes().map(|it| it.1)));
+            let fetched = RosterClient::connect(&net, None, &known, discovery_timeout)
                 .and_then(|mut client| client.fetch())
                 .map_err(|error| error.at_start("cannot discover the nodes"))?;
             roster = roster.merged(&fetched);
         }
-        Remote::start(roster, None, net)
+        Remote::start(roster, None, seeds, net)
     }
 }
 

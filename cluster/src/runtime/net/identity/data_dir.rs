@@ -137,6 +137,12 @@ impl DataDir {
     }
 }
 
+/// Fails if a server is running in `directory`.
+#[cfg(feature = "cli")]
+pub(crate) fn check_unused(directory: &Path) -> Result<(), DataDirError> {
+    fs::exists(&directory.join(LOCK)).then(|| DataDir::enter(directory)).transpose().map(drop)
+}
+
 /// Returns the node that owns `directory`, or `None` if no server has ever started there.
 ///
 /// # Errors

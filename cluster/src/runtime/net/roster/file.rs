@@ -73,11 +73,14 @@ impl RosterFile {
                 given.insert(id, Entry { version: 0, is_forgotten: false, address: stored });
             }
         }
-        let has_joined = joins && (self.has_joined || given.nodes().all(|it| it.0 == here));
-        // With seeds, the list may be incomplete. A stored entry stays unless a peer's address shows that its id was mistyped.
+        let is_alone = given.nodes().all(|it| it.0 == here);
+        let has_joined = joins && (self.has_joined || is_alone);
+        // With seeds or without peers, the list may be incomplete, and a node that has joined has no other record of the
+        // founders. A stored entry stays unless a peer's address shows that its id was mistyped.
         let is_given = |address: &_| given.nodes().any(|it| it.0 != here && it.1 == *address);
-        let kept =
-            Roster::configured(self.configured.nodes().filter(|it| joins && !is_given(&it.1)));
+        let kept = Roster::configured(
+            self.configured.nodes().filter(|it| (joins || is_alone) && !is_given(&it.1)),
+        );
         Self { has_joined, configured: given.merged(&kept), ..self }
     }
 
@@ -235,6 +238,18 @@ mod tests {
         let restarted = stored.restarted(NodeId::new(1), given, true);
         assert_eq!(restarted.roster(), file("node 2 0 b:1\nnode 3 0 c:1\nnode 4 0 d:1").roster());
         assert!(!restarted.has_joined, "the next start must read the list too");
+    }
+
+    #[test]
+    fn list_without_peers_drops_no_node() {
+        let (here, stored): (_, RosterFile) =
+            (NodeId::new(1), "joined\nnode 1 1 a:1\nnode 2 0 b:1".parse().unwrap());
+        let given = Roster::configured([(here, "a:1".parse().unwrap())]);
+        let restart = |file: RosterFile, joins| file.restarted(here, given.clone(), joins);
+        assert_eq!(
+            [false, false, true].into_iter().fold(stored.clone(), restart).roster(),
+            stored.roster()
+        );
     }
 
     #[test]

@@ -3,26 +3,20 @@
 //! Such a node has no peer to query. It stays paused for up to a second, so that a cluster that lists it can reconnect.
 //! It founds a cluster only if no member connects in that time.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::time::Duration;
 
 use crate::NodeId;
 use crate::net::identity::data_dir::{self, DataDirError};
-use crate::net::limits::Limits;
 
 /// Exists until the check has passed. It names the member that has connected, if any.
 const FILE: &str = "founding";
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 64;
-/// The longest delay of a start, whatever the backoff of reconnects.
-const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A check that has not passed yet.
 pub(crate) struct Founding {
     directory: PathBuf,
-    /// The first unlisted node with data that has connected.
-    caller: OnceLock<NodeId>,
 }
 
 impl Founding {
@@ -46,18 +40,12 @@ impl Founding {
             return Ok(None);
         }
         data_dir::create_marker(directory, FILE)?;
-        Ok(Some(Self { directory: directory.to_owned(), caller: OnceLock::new() }))
+        Ok(Some(Self { directory: directory.to_owned() }))
     }
 
-    /// Records that `caller`, which has data and is not listed here, regards this node as its peer.
-    pub(crate) fn note_caller(&self, caller: NodeId) {
-        self.caller.get_or_init(|| caller);
-    }
-
-    /// Waits for callers, while the server accepts connections.
-    pub(crate) fn finish(&self, limits: &Limits) -> Result<(), DataDirError> {
-        platform::thread::sleep(limits.rest_max.saturating_mul(2).min(WAIT_MAX));
-        let Some(caller) = self.caller.get().map(NodeId::to_string) else {
+    /// Completes the check, given the [callers](super::callers).
+    pub(crate) fn finish(self, callers: &BTreeSet<NodeId>) -> Result<(), DataDirError> {
+        let Some(caller) = callers.first().map(NodeId::to_string) else {
             return data_dir::remove(&self.directory, FILE);
         };
         // The refusal must last, or the service manager would start this node during the next partition.
@@ -87,8 +75,7 @@ mod tests {
         assert!(begin(false).is_none());
         assert!(begin(true).is_some());
         Founding::check_not_refused(directory.path()).unwrap();
-        let limits = Limits { rest_max: Duration::ZERO, ..Limits::default() };
-        begin(false).expect("the check was interrupted").finish(&limits).unwrap();
+        begin(false).expect("the check was interrupted").finish(&BTreeSet::new()).unwrap();
         assert!(begin(false).is_none());
     }
 

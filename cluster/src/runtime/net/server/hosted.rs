@@ -20,6 +20,7 @@ pub(crate) trait Protocol: Send {
     fn changes_members(&self) -> bool;
     fn message_max(&self) -> usize;
     fn settings(&self, members: &Members) -> Settings;
+    fn configured_voters(&self, members: &Members) -> Option<Members>;
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig>;
     fn validate_changed(&self, members: &Members) -> Result<(), InvalidConfig>;
 }
@@ -45,6 +46,10 @@ impl<N: Node> Protocol for Configured<N> {
 
     fn settings(&self, members: &Members) -> Settings {
         N::settings(&self.0, members)
+    }
+
+    fn configured_voters(&self, members: &Members) -> Option<Members> {
+        N::configured_voters(&self.0, members)
     }
 
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {

@@ -7,13 +7,13 @@ use std::sync::atomic::AtomicBool;
 use crossbeam_channel::{Receiver, Sender};
 
 use super::acceptor::Acceptor;
+use super::callers::Callers;
 use super::handler::ServerHandler;
 use super::hosted::{Inbox, Workers};
 use super::peer_link::PeerLink;
 use super::peer_table::PeerTable;
 use super::promotion::Promotion;
 use super::reception::Reception;
-use super::rivals::Rivals;
 use super::roster_keeper::RosterKeeper;
 use super::roster_task::RosterTask;
 use super::running::Running;
@@ -90,16 +90,24 @@ impl Launch {
     }
 
     pub(crate) fn start(mut self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
-        let (rivals, founding) = (self.startup.rivals.take(), self.startup.founding.clone());
+        let (rivals, founding) = (self.startup.rivals.take(), self.startup.founding.take());
         let recovery = self.startup.recovery.clone();
+        let survivors = recovery.as_ref().map(|it| it.survivors()).unwrap_or_default();
+        let callers =
+            (rivals.is_some() || founding.is_some()).then(|| Arc::new(Callers::new(survivors)));
         // The node must not serve while it may be a second cluster, or may overwrite a longer log.
-        let pauses = rivals.is_some() || founding.is_some() || recovery.is_some();
+        let pauses = callers.is_some() || recovery.is_some();
         if pauses {
             self.state.inbox.control(Control::Pause);
         }
-        let running = self.start_threads(workers).map_err(StartError::system(ATTEMPT))?;
-        rivals.map(Rivals::finish).transpose()?;
-        founding.map(|it| it.finish(&running.state.net.limits)).transpose()?;
+        let running =
+            self.start_threads(workers, callers.clone()).map_err(StartError::system(ATTEMPT))?;
+        if let Some(callers) = callers {
+            let nodes = callers.collect(&running.state.net.limits);
+            rivals.map(|it| it.finish(&nodes)).transpose()?;
+            founding.map(|it| it.finish(&nodes)).transpose()?;
+            callers.close();
+        }
         if let Some((ticker, recovery)) = running.ticker.as_ref().zip(recovery) {
             ticker.settle(recovery);
         } else if pauses {
@@ -108,18 +116,15 @@ impl Launch {
         Ok(running)
     }
 
-    fn start_threads(self, workers: Arc<dyn Workers>) -> io::Result<Running> {
+    fn start_threads(
+        self,
+        workers: Arc<dyn Workers>,
+        callers: Option<Arc<Callers>>,
+    ) -> io::Result<Running> {
         let Self { state, answers, startup, event_loop, roster_tasks: (roster_tasks, tasks) } =
             self;
         let Startup {
-            setup,
-            protocol,
-            mut file,
-            listener: (listener, addr),
-            claim,
-            founding,
-            recovery,
-            ..
+            setup, protocol, mut file, listener: (listener, addr), claim, recovery, ..
         } = startup;
         let Claim { boot_id, directory, .. } = claim;
         let (here, (data_dir, disk)) = (setup.here, directory.unzip());
@@ -128,7 +133,7 @@ impl Launch {
             boot_id,
             peers: Arc::clone(&state.peers),
             roster_tasks: roster_tasks.clone(),
-            founding,
+            callers,
             recovery,
             roles: setup.roles,
             planted: setup.planted,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
-use super::founding::Founding;
+use super::callers::Callers;
 use super::hosted::Inbox;
 use super::peer_table::{PeerTable, Peers};
 use super::recovery::Recovery;
@@ -35,7 +35,7 @@ pub(crate) struct Reception {
     pub(crate) boot_id: BootId,
     pub(crate) peers: Arc<PeerTable>,
     pub(crate) roster_tasks: Sender<RosterTask>,
-    pub(crate) founding: Option<Arc<Founding>>,
+    pub(crate) callers: Option<Arc<Callers>>,
     pub(crate) recovery: Option<Arc<Recovery>>,
     pub(crate) roles: Roles,
     pub(crate) planted: Planted,
@@ -79,12 +79,13 @@ impl Reception {
         let dismisses = is_current && !is_empty && !self.planted.is(Bug::FoundsUnasked);
         let is_dismissed = |id| dismisses && roster.is_forgotten(id) && !was_added(id);
         let is_peer = |id| {
-            if let Some(founding) = &self.founding
+            if let Some(callers) = &self.callers
                 && !is_empty
                 && !members.contains(id)
                 && connection.is_for(&cluster.host_of(id)).is_ok()
+                && callers.note(id)
             {
-                founding.note_caller(id);
+                return false;
             }
             members.contains(id) || was_added(id) || is_dismissed(id)
         };

@@ -48,6 +48,10 @@ impl Recovery {
         }))
     }
 
+    pub(crate) fn survivors(&self) -> Vec<NodeId> {
+        self.succession.survivors.clone()
+    }
+
     /// Returns the gauges that stand in for those of the paused node.
     pub(crate) fn gauges(&self) -> Option<Vec<(&'static str, u64)>> {
         self.is_pending.load(Ordering::Relaxed).then(|| self.succession.gauges())

@@ -1,10 +1,11 @@
 //! Checks, in the first start after a recovery, that the nodes that were declared lost do not serve.
 //!
-//! The server asks those nodes twice. The first round precedes its own connections, which would dissolve a healthy
-//! cluster. The second round follows them while the node is paused, so that two recovered nodes that start at the same
-//! moment find each other.
+//! The server asks those nodes twice, and follows their rosters to the nodes that it does not know. The first round
+//! precedes its own connections, which would dissolve a healthy cluster. The second round follows them while the node is
+//! paused, so that two recovered nodes that start at the same moment find each other. A lost node that
+//! [connects](super::callers) in between, but that neither round can reach, counts as serving.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +15,14 @@ use crate::net::address::Address;
 use crate::net::client::roster_client::RosterClient;
 use crate::net::error::StartError;
 use crate::net::identity::data_dir::{self, DataDirError};
+use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RECOVERING_FILE;
 use crate::net::transport::context::NetContext;
 
-/// The time that a round waits for replies.
+/// The number of times that a round asks the addresses that it has learned so far.
+const HOPS: usize = 3;
+/// The time that each of these steps waits for replies.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 10;
@@ -27,8 +31,9 @@ const LENGTH_MAX: u64 = 1 << 10;
 pub(crate) struct Rivals {
     directory: PathBuf,
     here: NodeId,
-    lost: Vec<Address>,
+    roster: Roster,
     net: Arc<NetContext>,
+    planted: Planted,
 }
 
 impl Rivals {
@@ -36,35 +41,60 @@ impl Rivals {
     pub(crate) fn begin(
         directory: &Path,
         here: NodeId,
-        roster: &Roster,
+        roster: Roster,
+        planted: Planted,
         net: impl FnOnce() -> Arc<NetContext>,
     ) -> Result<Option<Self>, StartError> {
         let Some(rival) = data_dir::read(directory, RECOVERING_FILE, LENGTH_MAX)? else {
             return Ok(None);
         };
-        let check = Self { directory: directory.to_owned(), here, lost: lost(roster), net: net() };
+        let check = Self { directory: directory.to_owned(), here, roster, net: net(), planted };
         match rival.is_empty() {
-            true => check.ask().map(|()| Some(check)),
+            true => check.ask(&BTreeSet::new()).map(|()| Some(check)),
             false => Err(check.refusal(&rival)),
         }
     }
 
     /// Runs the second round.
-    pub(crate) fn finish(self) -> Result<(), StartError> {
-        self.ask()?;
+    pub(crate) fn finish(self, callers: &BTreeSet<NodeId>) -> Result<(), StartError> {
+        self.ask(callers)?;
         Ok(data_dir::remove(&self.directory, RECOVERING_FILE)?)
     }
 
-    fn ask(&self) -> Result<(), StartError> {
-        let client = RosterClient::connect(&self.net, Some(self.here), &self.lost, TIMEOUT);
-        let replies = client.map_err(|it| it.at_start("cannot ask the lost nodes"))?.fetch_all();
-        let replies = replies.into_iter().map(|(index, roster)| (self.lost[index].clone(), roster));
-        let Some(rival) = serving(&replies.collect()).map(Address::to_string) else {
+    fn ask(&self, callers: &BTreeSet<NodeId>) -> Result<(), StartError> {
+        let replies = self.fetch_rosters()?;
+        let hidden = || {
+            let caller = callers.iter().find(|&&id| !has_replied(id, &self.roster, &replies));
+            let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
+            Some(format!("an unknown address of {caller}"))
+        };
+        let Some(rival) = serving(&replies).map(Address::to_string).or_else(hidden) else {
             return Ok(());
         };
         // The refusal must last, or the service manager would start this node as soon as the rival restarts.
         data_dir::replace(&self.directory, RECOVERING_FILE, &rival)?;
         Err(self.refusal(&rival))
+    }
+
+    /// Returns the rosters of the running nodes that are no survivors.
+    fn fetch_rosters(&self) -> Result<BTreeMap<Address, Roster>, StartError> {
+        let is_member = |address: &Address| self.roster.nodes().any(|it| it.1 == *address);
+        let own = self.roster.address(self.here).cloned();
+        let (mut tried, mut replies) = (BTreeSet::from_iter(own), BTreeMap::<_, Roster>::new());
+        // A survivor may know nodes that have joined or moved while this node was down.
+        let mut known = Vec::from_iter(self.roster.entries().map(|it| it.1.address.clone()));
+        for _ in 0..if self.planted.is(Bug::MissesUnknownRivals) { 1 } else { HOPS } {
+            known.retain(|it| it.is_connectable() && tried.insert(it.clone()));
+            if known.is_empty() {
+                break;
+            }
+            let client = RosterClient::connect(&self.net, Some(self.here), &known, TIMEOUT);
+            let new = client.map_err(|it| it.at_start("cannot ask the lost nodes"))?.fetch_all();
+            replies.extend(new.into_iter().map(|(index, roster)| (known[index].clone(), roster)));
+            known = replies.values().flat_map(Roster::nodes).map(|it| it.1).collect();
+        }
+        replies.retain(|address, _| !is_member(address));
+        Ok(replies)
     }
 
     fn refusal(&self, rival: &str) -> StartError {
@@ -76,12 +106,10 @@ impl Rivals {
     }
 }
 
-/// Returns the addresses of the forgotten nodes, except those that a member now has.
-fn lost(roster: &Roster) -> Vec<Address> {
-    let forgotten = roster.entries().filter(|it| it.1.is_forgotten).map(|it| it.1.address.clone());
-    let is_lost =
-        |address: &Address| address.is_connectable() && roster.nodes().all(|it| it.1 != *address);
-    forgotten.filter(is_lost).collect()
+/// Returns `true` if there is a reply from an address that `own` or a reply has for `id`.
+fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) -> bool {
+    let mut entries = replies.values().chain([own]).filter_map(|roster| roster.get(id));
+    entries.any(|it| replies.contains_key(&it.address))
 }
 
 /// Returns a node for which a majority of its own roster has replied.
@@ -101,12 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn member_at_the_address_of_a_forgotten_node_is_no_rival() {
-        let mut roster = Roster::default();
-        for (id, host, is_forgotten) in [(1, 1, false), (2, 2, true), (3, 3, true), (4, 2, false)] {
-            roster.change(NodeId::new(id), at(host), is_forgotten);
-        }
-        assert_eq!(lost(&roster), [at(3)]);
+    fn caller_has_replied_if_any_roster_has_its_address() {
+        let roster = |nodes: &[(u32, u32)]| {
+            Roster::configured(nodes.iter().map(|it| (NodeId::new(it.0), at(it.1))))
+        };
+        let own = roster(&[(1, 1), (2, 2)]);
+        let replies = [(at(1), Roster::default()), (at(9), roster(&[(3, 9), (4, 4)]))].into();
+        let found = [1, 2, 3, 4, 5].map(|id| has_replied(NodeId::new(id), &own, &replies));
+        assert_eq!(found, [true, false, true, false, false]);
     }
 
     #[test]

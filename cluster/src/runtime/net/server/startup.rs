@@ -24,7 +24,8 @@ use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
-use crate::net::identity::lineage;
+use crate::net::identity::origin::Origin;
+use crate::net::identity::{lineage, voters};
 use crate::net::limits::Limits;
 use crate::net::logging;
 use crate::net::mutants::{Bug, Planted};
@@ -75,7 +76,7 @@ pub(crate) struct Startup {
     pub(crate) claim: Claim,
     pub(crate) rivals: Option<Rivals>,
     pub(crate) recovery: Option<Arc<Recovery>>,
-    pub(crate) founding: Option<Arc<Founding>>,
+    pub(crate) founding: Option<Founding>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
 }
@@ -116,13 +117,24 @@ impl Setup {
         }
     }
 
+    /// Returns `true` if the node has run before, but has met no peer, as after a first start with wrong options.
+    fn is_undecided(&self) -> Result<bool, DataDirError> {
+        let origin = self.directory.as_deref().map_or(Ok(None), disk::stored_origin)?;
+        Ok(matches!(origin, Some(Origin::Undecided { .. })))
+    }
+
+    /// Returns `true` if the journal has records of a cluster.
+    fn has_data(&self) -> Result<bool, DataDirError> {
+        Ok(self.journal.as_deref().is_some_and(Wal::is_begun) && !self.is_undecided()?)
+    }
+
     /// Returns `true` if the node must learn the founding members from the cluster.
     ///
     /// A node with data and a list of peers does not, even with seeds, while its roster has never changed. The lists are
     /// the only record of those members until then.
     pub(crate) fn is_newcomer(&self) -> Result<bool, StartError> {
         let lists_peers = self.nodes.iter().chain(&self.founders).any(|it| it.0 != self.here);
-        let has_data = self.journal.as_deref().is_some_and(Wal::is_begun);
+        let has_data = self.has_data()?;
         let stored = || self.directory.as_deref().map_or(Ok(None), RosterFile::read);
         Ok(!self.seeds.is_empty() && (!lists_peers || !has_data || stored()?.is_some()))
     }
@@ -130,6 +142,7 @@ impl Setup {
     pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
+        self.check_not_journal()?;
         self.directory.as_deref().map(lineage::check_finished).transpose()?;
         self.directory.as_deref().map(Founding::check_not_refused).transpose()?;
         let (mut file, joining) = self.load_roster(&*protocol, &given)?;
@@ -163,10 +176,24 @@ impl Setup {
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
+        if let Some((data_dir, disk)) = &claim.directory
+            && let Some(configured) = protocol.configured_voters(&members)
+            && !self.planted.is(Bug::TrustsShortLists)
+        {
+            let has_met = |id| !disk.marks_of(id).is_empty();
+            voters::replace(
+                data_dir.path(),
+                &configured,
+                |id| file.changes.is_forgotten(id),
+                has_met,
+            )?;
+        }
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);
         let rivals = match directory.filter(|_| !self.planted.is(Bug::IgnoresRivals)) {
-            Some(directory) => Rivals::begin(directory, self.here, &file.roster(), client)?,
+            Some(directory) => {
+                Rivals::begin(directory, self.here, file.roster(), self.planted, client)?
+            }
             None => None,
         };
         let recovery = match directory.filter(|_| !self.planted.is(Bug::FollowsAnySurvivor)) {
@@ -174,7 +201,7 @@ impl Setup {
             None => None,
         };
         let founding = match directory.filter(|_| !self.planted.is(Bug::FoundsAlone)) {
-            Some(directory) => Founding::begin(directory, is_alone, claim.is_empty)?.map(Arc::new),
+            Some(directory) => Founding::begin(directory, is_alone, claim.is_empty)?,
             None => None,
         };
         self.settings = protocol.settings(&members).and(self.settings);
@@ -209,7 +236,7 @@ impl Setup {
     ) -> Result<(RosterFile, Option<RosterClient>), StartError> {
         let stored = self.directory.as_deref().map_or(Ok(None), RosterFile::read)?;
         let joins = !self.seeds.is_empty();
-        let has_data = self.journal.as_deref().is_some_and(Wal::is_begun);
+        let has_data = self.has_data()?;
         let has_joined = stored.as_ref().is_some_and(|it| it.has_joined);
         let given = match has_data && !has_joined {
             true => &given.clone().merged(&Roster::checked(self.founders.clone())?),
@@ -227,6 +254,17 @@ impl Setup {
         let roster =
             cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Checks that the directory is not itself a journal, which would refuse to open with this server's files in it.
+    fn check_not_journal(&self) -> Result<(), DataDirError> {
+        let Some(path) =
+            self.directory.clone().filter(|it| self.journal.is_some() && Wal::is_begun(it))
+        else {
+            return Ok(());
+        };
+        let expected = "a data directory: check the directory, and use its parent".to_owned();
+        Err(DataDirError::Foreign { path, found: "a node's journal".to_owned(), expected })
     }
 
     /// Checks that the directory does not belong to another cluster than the nodes in `roster`.
@@ -362,7 +400,7 @@ impl Claim {
         if has_lived && is_empty {
             logging::forgot(here, path);
         }
-        if is_joining && is_empty {
+        if is_joining && (is_empty || setup.is_undecided()?) {
             promotion::mark(path, setup.is_embedded)?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
