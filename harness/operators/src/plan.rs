@@ -155,12 +155,12 @@ impl Step {
             (Replace, Some(OldCommandLine)) if !has_faults && !seed.is_multiple_of(3) => {
                 Some(OmitPeers)
             }
-            (Restart, Some(SwitchOn)) if seed % 4 == 0 => Some(OmitPeers),
+            (Restart, Some(SwitchOn)) if seed.is_multiple_of(4) => Some(OmitPeers),
             (Restart, Some(SwitchOn)) if seed % 4 == 1 => Some(OmitList),
             (Restart, Some(SwitchOn)) if seed % 4 == 2 && program.has_log() => {
                 Some(RecoverNeedlessly)
             }
-            (Add, Some(SwitchOn)) if seed % 2 == 0 => Some(ListFirst),
+            (Add, Some(SwitchOn)) if seed.is_multiple_of(2) => Some(ListFirst),
             (Add | Swap, Some(OldCommandLine)) => Some(FoundApart),
             _ => mistake,
         };
