@@ -170,6 +170,10 @@ impl Node for Replica {
         self.parts.handle(&mut Env { common: &mut self.common, now, out }, input);
     }
 
+    fn on_refused(&mut self, _: Now, peer: NodeId, _: &mut Out) {
+        self.parts.rebuilder.on_refused(peer);
+    }
+
     fn on_members_changed(&mut self, now: Now, members: &Members, out: &mut Out) {
         self.parts.set_members(&mut Env { common: &mut self.common, now, out }, members);
     }

@@ -23,7 +23,7 @@
 //! In a new store all disks are empty. The nodes report this to each other and count towards quorums immediately. If a
 //! node is unresponsive, the others rely on the fault model: at any time, fewer than W replicas of a key lack their
 //! data because they lost their disks or have not started yet. If W replicas are empty, the store has therefore never
-//! held data.
+//! held data. A node that refuses the connection is running, so the others wait for it.
 //!
 //! Each empty node derives the first layout from its own member list, and sends it with `Noted`. A node ignores the
 //! reply of an empty node with a different layout, so nodes with different lists do not bootstrap a store together.
@@ -94,6 +94,8 @@ pub(crate) struct Source {
     due_in: u32,
     /// The resend timeout for the next request, in probe intervals.
     patience: u32,
+    /// Whether the peer has refused this node as a stranger, and has not replied since.
+    has_refused: bool,
 }
 
 /// The next request to send to a peer.
@@ -208,6 +210,13 @@ impl Rebuilder {
         }
     }
 
+    /// Keeps this node from bootstrapping a store without `peer`.
+    pub(crate) fn on_refused(&mut self, peer: NodeId) {
+        if let Some(source) = self.rebuild.as_mut().and_then(|it| it.sources.get_mut(&peer)) {
+            source.has_refused = true;
+        }
+    }
+
     /// Returns the log records from which a rebuild in progress can resume.
     pub(crate) fn records(&self) -> Option<Vec<Record>> {
         self.rebuild.as_ref().map(Rebuild::records)
@@ -237,7 +246,7 @@ impl Rebuilder {
             source.time_passes();
             match source.next {
                 Next::Done | Next::Lacks => {}
-                Next::Note if env.peers.is_live(node) => is_met = false,
+                Next::Note if env.peers.is_live(node) || source.has_refused => is_met = false,
                 Next::Note if env.config.planted.has(Bug::RebuildWaitsForever) => {
                     source.due_in = u32::MAX;
                 }
@@ -445,7 +454,12 @@ impl Rebuilder {
 impl Source {
     /// Creates a source that starts at the first page.
     pub(crate) fn new() -> Self {
-        Self { next: Next::Page { after: None, asked: None }, due_in: 0, patience: 1 }
+        Self {
+            next: Next::Page { after: None, asked: None },
+            due_in: 0,
+            patience: 1,
+            has_refused: false,
+        }
     }
 
     /// Creates a source that must acknowledge `Emptied` first.
@@ -490,7 +504,7 @@ impl Source {
 
     /// Records a reply and resets the backoff, so that the request `next` is due immediately.
     fn answered(&mut self, next: Next) {
-        *self = Self { next, due_in: 0, patience: 1 };
+        *self = Self { next, ..Self::new() };
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use testkit::{Fleet, previous_release};
+use testkit::metrics::get;
+use testkit::{Fleet, eventually, previous_release};
 
 use crate::QUORUM;
 
@@ -30,6 +31,26 @@ fn this_and_the_previous_release_read_each_others_writes_during_an_upgrade() {
     std::fs::remove_dir_all(fleet.data(1)).expect("it exists");
     fleet.start(&old, 1, "");
     assert_eq!(fleet.run(&old, "get --quorum 3 sky").lines().next(), Some(&*value));
+}
+
+/// With W = 1, a single empty node could otherwise conclude that the store is new.
+#[test]
+fn new_node_with_a_longer_list_founds_no_store_while_the_members_refuse_it() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(QUORUM));
+    let quorums = "--replication 1 --read-quorum 1 --write-quorum 1";
+    let [one, two] = [1, 2].map(|count| format!("--nodes {}", fleet.nodes(count)));
+    fleet.start(new, 1, &format!("{one} {quorums}"));
+    (0..16).for_each(|key| drop(fleet.run(new, &format!("put {one} key{key} blue"))));
+    let health = fleet.front(2);
+    fleet.start(new, 2, &format!("{two} {quorums} --metrics-addr {health}"));
+    eventually("n2 does not suspect n1", || {
+        get(health.port(), "/metrics")?.find(r#"cluster_suspected{node="n2"} 1"#)
+    });
+    fleet.run(new, &format!("members {one} add 2={}", fleet.address(2)));
+    fleet.run(new, &format!("layout {one} 1,2"));
+    for key in 0..16 {
+        assert_eq!(fleet.run(new, &format!("get {two} key{key}")).lines().next(), Some("blue"));
+    }
 }
 
 #[test]

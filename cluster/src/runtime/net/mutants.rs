@@ -45,7 +45,7 @@ pub enum Bug {
     ListsForeignNodes,
     /// A recovered node looks for serving nodes only at the addresses that it knows.
     MissesUnknownRivals,
-    /// A node with data starts with a list of voters that omits a majority of its cluster.
+    /// A node with data starts with any list of voters, even if that list could elect a second leader.
     TrustsShortLists,
 }
 

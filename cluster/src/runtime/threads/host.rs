@@ -240,6 +240,12 @@ impl<N: Node> Host<N> {
             #[cfg(feature = "net")]
             Mail::News(News::Ended(node)) => self.handle(now, Input::Ended { node }),
             #[cfg(feature = "net")]
+            Mail::News(News::Refused(peer)) => {
+                if let Some(node) = &mut self.node {
+                    node.on_refused(now, peer, &mut self.effects);
+                }
+            }
+            #[cfg(feature = "net")]
             Mail::News(News::DiskReplaced) => {
                 self.is_disk_replaced = true;
                 if let Some(node) = &mut self.node {

@@ -79,6 +79,8 @@ pub(crate) enum Mail<N: Node> {
 pub(crate) enum News {
     /// The process of this peer has exited.
     Ended(NodeId),
+    /// This peer does not accept this node as a member.
+    Refused(NodeId),
     /// A peer reports that this node previously ran on a different disk.
     DiskReplaced,
     /// The list of nodes has changed.

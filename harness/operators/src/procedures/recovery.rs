@@ -94,7 +94,7 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
 }
 
-/// Takes a stopped member for the only survivor. The others keep serving, and may have been replaced since it stopped.
+/// Recovers from a stopped member, and declares some nodes lost. They keep serving, and may have been replaced since.
 pub(super) fn recover_needlessly(operator: &mut Operator) -> Result<(), Stalled> {
     let (site, (id, host)) = (operator.site.clone(), pick_member(operator));
     let (old, mut all) = (site.members(), site.member_ids());
@@ -114,7 +114,12 @@ pub(super) fn recover_needlessly(operator: &mut Operator) -> Result<(), Stalled>
     if changed.is_ok()
         && operator.slips(Mistake::RecoverNeedlessly, "the other nodes are taken for lost")
     {
-        site.run(host, &format!("recover --data {DATA} --id {id} --nodes {all} --survivors {id}"));
+        let kept = others.skip(1).filter(|_| operator.coin()).map(|it| it.0).chain([id]);
+        let kept = Vec::from_iter(kept.map(|it| it.to_string())).join(",");
+        site.run(
+            host,
+            &format!("recover --data {DATA} --id {id} --nodes {all} --survivors {kept}"),
+        );
     }
     operator.start(host, &site.host(host, |it| it.right_line.clone()));
     if operator.await_ready(host).is_ok() && health::active_count(&site, id, host) == Some(1) {

@@ -169,10 +169,12 @@ impl<N: NetNode> Remote<N> {
         let mut addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
         // No other node could correct the mistyped address of a single node.
-        if let [(_, listed)] = &nodes[..] {
-            addresses.extend(self.seeds.iter().filter(|it| *it != listed).cloned());
-        }
-        if let RosterChange::Add(_, address) | RosterChange::Move(_, address) = change {
+        let is_unlisted = |seed: &&Address| nodes.len() == 1 && !addresses.contains(seed);
+        let seeds = Vec::from_iter(self.seeds.iter().filter(is_unlisted).cloned());
+        addresses.extend_from_slice(&seeds);
+        if let RosterChange::Add(_, address) | RosterChange::Move(_, address) = change
+            && !seeds.contains(address)
+        {
             self.check_lineage(address, &addresses, left())?;
         }
         let roster = self.roster_client(&addresses, left())?.change(change)?;

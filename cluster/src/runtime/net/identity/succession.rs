@@ -12,6 +12,8 @@ use crate::{LAST_INDEX, LAST_TERM, NodeId};
 
 /// The name of the gauge that only a node with a pending recovery reports.
 const PENDING: &str = "recovery pending";
+/// The name of the gauge with the commit index.
+const COMMITTED: &str = "committed";
 
 /// The term and the index of the last entry of a log.
 pub(crate) type LogEnd = (u64, u64);
@@ -31,6 +33,8 @@ pub(crate) struct Succession {
 pub(crate) struct Log {
     /// The end of the log, without a pending recovery.
     end: LogEnd,
+    /// A witness reports no term, but never gives up an entry that it knows to be committed.
+    committed: u64,
     has_recovery: bool,
 }
 
@@ -39,7 +43,11 @@ impl Log {
     pub(crate) fn from_gauges(gauges: &[(String, u64)]) -> Option<Self> {
         let gauge = |name| gauges.iter().find(|it| it.0 == name).map(|it| it.1);
         let end = (gauge(LAST_TERM)?, gauge(LAST_INDEX)?);
-        Some(Self { end, has_recovery: gauge(PENDING).is_some() })
+        Some(Self {
+            end,
+            committed: gauge(COMMITTED).unwrap_or(0),
+            has_recovery: gauge(PENDING).is_some(),
+        })
     }
 }
 
@@ -54,7 +62,8 @@ impl Succession {
     /// # Errors
     /// Returns the survivor with the latest log.
     pub(crate) fn check(&self, here: NodeId, others: &BTreeMap<NodeId, Log>) -> Result<(), NodeId> {
-        if others.values().all(|log| log.end <= self.base && !log.has_recovery) {
+        let is_covered = |log: &Log| log.end <= self.base && log.committed <= self.base.1;
+        if others.values().all(|log| is_covered(log) && !log.has_recovery) {
             return Ok(());
         }
         Err(others.iter().map(|(&id, log)| (log.end, id)).fold((self.base, here), Ord::max).1)
@@ -92,6 +101,18 @@ mod tests {
     }
 
     #[test]
+    fn witness_with_later_committed_entries_is_a_conflict_but_never_the_best_survivor() {
+        let (recovery, [here, witness]) =
+            ("2 50 1000 2 3".parse::<Succession>().unwrap(), [2, 3].map(NodeId::new));
+        for (committed, expected) in [(50, Ok(())), (51, Err(here))] {
+            let gauges = [(LAST_TERM, 0), (LAST_INDEX, 60), (COMMITTED, committed)];
+            let log =
+                Log::from_gauges(&gauges.map(|(name, value)| (name.to_owned(), value))).unwrap();
+            assert_eq!(recovery.check(here, &[(witness, log)].into()), expected);
+        }
+    }
+
+    #[test]
     fn only_a_single_recovery_on_a_latest_log_is_confirmed() {
         let recovery: Succession = "2 50 1000 1 2 3".parse().unwrap();
         for (others, expected) in [
@@ -103,7 +124,8 @@ mod tests {
             (&[((2, 60), true)], Err(1)),
             (&[((2, 40), true)], Err(2)),
         ] {
-            let logs = others.iter().map(|&(end, has_recovery)| Log { end, has_recovery });
+            let logs =
+                others.iter().map(|&(end, has_recovery)| Log { end, committed: 0, has_recovery });
             let logs = [1, 3].map(NodeId::new).into_iter().zip(logs).collect();
             assert_eq!(
                 recovery.check(NodeId::new(2), &logs).map_err(NodeId::get),

@@ -1,12 +1,13 @@
-//! Refuses a start whose [configured voters](crate::Node::configured_voters) omit a majority of the previous ones.
+//! Refuses a start whose [configured voters](crate::Node::configured_voters) could outvote those of the previous start.
 //!
-//! The peers refuse a node with other voters, but a node that lists only itself needs no peer. The file `voters`
-//! therefore has the ids of the previous start, separated by spaces.
+//! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
+//! only itself needs no peer. The file `voters` therefore has the ids of the previous start, separated by spaces.
 
 use std::path::Path;
 use std::str::FromStr;
 
 use super::data_dir::{self, DataDirError};
+use crate::net::roster::entries::Roster;
 use crate::{Members, NodeId};
 
 const FILE: &str = "voters";
@@ -26,66 +27,109 @@ impl FromStr for Stored {
     }
 }
 
+/// The facts about a directory that determine whether its previous voters count.
+pub(crate) struct History<'a> {
+    /// Whether the node has not been part of a cluster yet.
+    pub(crate) is_new: bool,
+    /// The changes of the roster.
+    pub(crate) changes: &'a Roster,
+    pub(crate) has_met: &'a dyn Fn(NodeId) -> bool,
+}
+
+impl History<'_> {
+    /// Returns `true` if a node was added to `previous` or was forgotten. The protocol has then stored the voters itself.
+    fn has_changed(&self, previous: &Members) -> bool {
+        self.changes.entries().any(|(id, it)| it.is_forgotten || !previous.contains(id))
+    }
+
+    /// Returns `true` if the voters may go from `previous` to `next`.
+    fn permits(&self, previous: &Members, next: &Members) -> bool {
+        let [omitted, added] = [(previous, next), (next, previous)]
+            .map(|(these, those)| Vec::from_iter(these.iter().filter(|&it| !those.contains(it))));
+        let omits_peer = omitted.iter().any(|&it| (self.has_met)(it));
+        let corrects_typing_error = !omits_peer && added.iter().all(|&it| (self.has_met)(it));
+        // The majorities of two such lists intersect. Two nodes that each drop the other one would both lead, however.
+        let is_adjacent = omitted.len() + added.len() == 1 && next.count() > 1;
+        self.is_new || corrects_typing_error || is_adjacent
+    }
+}
+
 /// Records `voters` for the next start.
 ///
 /// # Errors
-/// Fails if the omitted voters that are not forgotten could form a majority. If this node has met none of them, they may
-/// stem from a typing error, and do not count.
+/// Fails without effect if they and the previous voters could each elect a leader.
 pub(crate) fn replace(
     directory: &Path,
     voters: &Members,
-    is_forgotten: impl Fn(NodeId) -> bool,
-    has_met: impl Fn(NodeId) -> bool,
+    history: &History<'_>,
 ) -> Result<(), DataDirError> {
-    if let Some(Stored(previous)) = data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        if previous == *voters {
-            return Ok(());
-        }
-        let omitted =
-            Vec::from_iter(previous.iter().filter(|&it| !voters.contains(it) && !is_forgotten(it)));
-        if omitted.len() >= previous.majority() && omitted.iter().copied().any(has_met) {
+    match data_dir::parse(directory, FILE, LENGTH_MAX)? {
+        Some(Stored(previous)) if previous == *voters || history.has_changed(&previous) => Ok(()),
+        Some(Stored(previous)) if !history.permits(&previous, voters) => {
             let found = format!("a cluster with the voters {:?}", previous.as_slice());
             let expected = format!(
-                "these ids among the nodes, because {omitted:?} could elect their own leader: correct the options of \
-                 this node. If those nodes are gone for good, delete {} instead",
+                "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
+                 and change the voters with `members`. To accept repeated epochs instead, stop all nodes, and delete {}",
+                voters.as_slice(),
                 directory.join(FILE).display()
             );
-            return Err(DataDirError::Foreign { path: directory.to_owned(), found, expected });
+            Err(DataDirError::Foreign { path: directory.to_owned(), found, expected })
+        }
+        _ => {
+            let ids = Vec::from_iter(voters.iter().map(|it| it.get().to_string()));
+            data_dir::replace(directory, FILE, &(ids.join(" ") + "\n"))
         }
     }
-    let ids = Vec::from_iter(voters.iter().map(|it| it.get().to_string()));
-    data_dir::replace(directory, FILE, &(ids.join(" ") + "\n"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Converts each digit of `ids` to a node.
+    fn members(ids: &str) -> Members {
+        Members::new(ids.chars().map(|it| NodeId::new(it.to_digit(10).unwrap()))).unwrap()
+    }
+
+    /// `met` has the ids of the known peers. `change` is a changed id, which is negative if it was forgotten.
+    fn start(directory: &Path, ids: &str, met: &str, change: i32) -> Result<(), DataDirError> {
+        let mut changes = Roster::default();
+        if change != 0 {
+            changes.change(NodeId::new(change.unsigned_abs()), "db:1".parse().unwrap(), change < 0);
+        }
+        let has_met = &|id: NodeId| met.contains(&id.get().to_string());
+        replace(
+            directory,
+            &members(ids),
+            &History { is_new: met == "new", changes: &changes, has_met },
+        )
+    }
+
     #[test]
-    fn start_is_refused_only_if_it_omits_a_majority_that_may_be_running() {
-        let members = |count| Members::first(count).unwrap();
-        for (previous, next, forgotten, met, is_accepted) in [
-            (3, 1, 0, 2, false),
-            (5, 2, 0, 5, false),
-            (3, 2, 0, 3, true),
-            (2, 1, 0, 2, true),
-            (3, 1, 3, 2, true),
-            (7, 3, 0, 2, true),
-            (1, 3, 0, 0, true),
+    fn start_is_refused_only_if_both_lists_could_elect_a_leader() {
+        for (previous, next, met, change, is_accepted) in [
+            ("123", "1", "2", 0, false),
+            ("123", "1", "2", 2, false),
+            ("12", "1", "2", 0, false),
+            ("12345", "123", "2345", 0, false),
+            ("123", "12345", "23", 0, false),
+            ("123", "124", "23", 0, false),
+            ("1", "123", "", 0, false),
+            ("123", "12", "23", 0, true),
+            ("123", "1234", "23", 0, true),
+            ("12", "1", "", 0, true),
+            ("127", "123", "23", 0, true),
+            ("178", "123", "new", 0, true),
+            ("123", "1", "23", -3, true),
+            ("1", "123", "23", 2, true),
         ] {
             let directory = tempfile::tempdir().unwrap();
-            let start = |count| {
-                replace(
-                    directory.path(),
-                    &members(count),
-                    |it| it.get() == forgotten,
-                    |it| it.get() == met,
-                )
-            };
+            let start = |ids| start(directory.path(), ids, met, change);
             start(previous).unwrap();
             for _ in 0..2 {
-                assert_eq!(start(next).is_ok(), is_accepted, "from {previous} to {next} voters");
+                assert_eq!(start(next).is_ok(), is_accepted, "from {previous} to {next}");
             }
+            assert!(change == 0 || start(previous).is_ok(), "back from {next} to {previous}");
             std::fs::remove_file(directory.path().join(FILE)).unwrap();
             start(next).unwrap();
         }
@@ -96,8 +140,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for text in ["", "1 x", "1 1"] {
             std::fs::write(directory.path().join(FILE), text).unwrap();
-            let error = replace(directory.path(), &Members::first(1).unwrap(), |_| false, |_| true);
-            assert!(error.unwrap_err().to_string().contains(FILE), "{text:?}");
+            let error = start(directory.path(), "1", "", 0).unwrap_err();
+            assert!(error.to_string().contains(FILE), "{text:?}");
         }
     }
 }

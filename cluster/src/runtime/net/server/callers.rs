@@ -37,6 +37,10 @@ impl Callers {
         lock(&self.nodes).clone().unwrap_or_default()
     }
 
+    pub(crate) fn is_pending(&self) -> bool {
+        lock(&self.nodes).is_some()
+    }
+
     /// Lets the server handle all further callers as usual.
     pub(crate) fn close(&self) {
         *lock(&self.nodes) = None;

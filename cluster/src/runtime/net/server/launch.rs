@@ -70,14 +70,8 @@ impl Launch {
         let tasks = roster_tasks.0.clone();
         let peers = Arc::new(PeerTable::new(here, file.roster(), members.clone(), move |id| {
             let node = Arc::clone(&node);
-            let ended = move |peer| node.tell(News::Ended(peer));
-            PeerLink::new(
-                (here, id),
-                Arc::clone(&checks),
-                Arc::clone(&shared),
-                tasks.clone(),
-                ended,
-            )
+            let tell = move |news| node.tell(news);
+            PeerLink::new((here, id), Arc::clone(&checks), Arc::clone(&shared), tasks.clone(), tell)
         }));
 
         let joined_in = setup.directory.as_deref().filter(|_| !setup.seeds.is_empty());

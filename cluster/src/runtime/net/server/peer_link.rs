@@ -22,6 +22,7 @@ use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{Frame, Kind};
 use crate::net::transport::handshake::{Extension, Welcome};
 use crate::runtime::lock;
+use crate::runtime::threads::mailbox::News;
 
 /// The outbound link to a peer, which may currently be disconnected.
 pub(crate) struct PeerLink {
@@ -41,8 +42,8 @@ pub(crate) struct PeerLink {
     awaits_lineage: AtomicBool,
     net: Arc<NetContext>,
     roster_tasks: Sender<RosterTask>,
-    /// Called when the peer's process has exited.
-    ended: Box<dyn Fn(NodeId) + Send + Sync>,
+    /// Tells the node that the peer has exited, or has refused it.
+    tell: Box<dyn Fn(News) + Send + Sync>,
 }
 
 impl PeerLink {
@@ -51,7 +52,7 @@ impl PeerLink {
         admission: Arc<Admission>,
         net: Arc<NetContext>,
         roster_tasks: Sender<RosterTask>,
-        ended: impl Fn(NodeId) + Send + Sync + 'static,
+        tell: impl Fn(News) + Send + Sync + 'static,
     ) -> Self {
         Self {
             here,
@@ -65,7 +66,7 @@ impl PeerLink {
             awaits_lineage: AtomicBool::new(false),
             net,
             roster_tasks,
-            ended: Box::new(ended),
+            tell: Box::new(tell),
         }
     }
 
@@ -207,9 +208,12 @@ impl ConnectorEvents for PeerLink {
             ConnectionError::Refused(Refused { reason: Reason::Stranger | Reason::Address, .. })
         );
         self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
+        if objects {
+            (self.tell)(News::Refused(self.to));
+        }
     }
 
     fn ended(&self) {
-        (self.ended)(self.to);
+        (self.tell)(News::Ended(self.to));
     }
 }

@@ -128,6 +128,14 @@ impl Reception {
                     Refused::new(Reason::Full, format!("{clients} clients are connected")).into()
                 );
             }
+            // An application would adopt the roster of a recovery that may yet be refused, and forget the serving nodes.
+            Initiator::Client
+                if node.is_none()
+                    && roster.has_changes()
+                    && self.callers.as_ref().is_some_and(|it| it.is_pending()) =>
+            {
+                return Err(std::io::Error::other("the node is checking its recovery").into());
+            }
             Initiator::Client => {
                 let role =
                     self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));

@@ -68,7 +68,8 @@ impl Rivals {
             let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
             Some(format!("an unknown address of {caller}"))
         };
-        let Some(rival) = serving(&replies).map(Address::to_string).or_else(hidden) else {
+        let Some(rival) = serving(&replies, &self.roster).map(Address::to_string).or_else(hidden)
+        else {
             return Ok(());
         };
         // The refusal must last, or the service manager would start this node as soon as the rival restarts.
@@ -76,9 +77,8 @@ impl Rivals {
         Err(self.refusal(&rival))
     }
 
-    /// Returns the rosters of the running nodes that are no survivors.
+    /// Returns the rosters of the running nodes, except for the survivors that list only survivors.
     fn fetch_rosters(&self) -> Result<BTreeMap<Address, Roster>, StartError> {
-        let is_member = |address: &Address| self.roster.nodes().any(|it| it.1 == *address);
         let own = self.roster.address(self.here).cloned();
         let (mut tried, mut replies) = (BTreeSet::from_iter(own), BTreeMap::<_, Roster>::new());
         // A survivor may know nodes that have joined or moved while this node was down.
@@ -93,7 +93,9 @@ impl Rivals {
             replies.extend(new.into_iter().map(|(index, roster)| (known[index].clone(), roster)));
             known = replies.values().flat_map(Roster::nodes).map(|it| it.1).collect();
         }
-        replies.retain(|address, _| !is_member(address));
+        let lists_lost =
+            |roster: &Roster| roster.nodes().any(|it| self.roster.address(it.0).is_none());
+        replies.retain(|address, roster| !is_listed(&self.roster, address) || lists_lost(roster));
         Ok(replies)
     }
 
@@ -106,18 +108,22 @@ impl Rivals {
     }
 }
 
-/// Returns `true` if there is a reply from an address that `own` or a reply has for `id`.
-fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) -> bool {
-    let mut entries = replies.values().chain([own]).filter_map(|roster| roster.get(id));
-    entries.any(|it| replies.contains_key(&it.address))
+fn is_listed(roster: &Roster, address: &Address) -> bool {
+    roster.nodes().any(|it| it.1 == *address)
 }
 
-/// Returns a node for which a majority of its own roster has replied.
-fn serving(replies: &BTreeMap<Address, Roster>) -> Option<&Address> {
+/// Returns `true` if there is a reply from an address that `own` or a reply has for the lost node `id`.
+fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) -> bool {
+    let mut entries = replies.values().chain([own]).filter_map(|roster| roster.get(id));
+    entries.any(|it| replies.contains_key(&it.address) && !is_listed(own, &it.address))
+}
+
+/// Returns a node outside `own` for which a majority of its roster has replied. That majority may include survivors.
+fn serving<'a>(replies: &'a BTreeMap<Address, Roster>, own: &Roster) -> Option<&'a Address> {
     let has_majority = |roster: &Roster| {
         2 * roster.nodes().filter(|it| replies.contains_key(&it.1)).count() > roster.nodes().count()
     };
-    replies.iter().find(|it| has_majority(it.1)).map(|it| it.0)
+    replies.iter().find(|it| !is_listed(own, it.0) && has_majority(it.1)).map(|it| it.0)
 }
 
 #[cfg(test)]
@@ -133,7 +139,8 @@ mod tests {
         let roster = |nodes: &[(u32, u32)]| {
             Roster::configured(nodes.iter().map(|it| (NodeId::new(it.0), at(it.1))))
         };
-        let own = roster(&[(1, 1), (2, 2)]);
+        let mut own = roster(&[(6, 6)]);
+        [1, 2].into_iter().for_each(|id| own.change(NodeId::new(id), at(id), true));
         let replies = [(at(1), Roster::default()), (at(9), roster(&[(3, 9), (4, 4)]))].into();
         let found = [1, 2, 3, 4, 5].map(|id| has_replied(NodeId::new(id), &own, &replies));
         assert_eq!(found, [true, false, true, false, false]);
@@ -144,7 +151,10 @@ mod tests {
         for (up, nodes, serves) in [(1, 1, true), (1, 2, false), (2, 5, false), (3, 5, true)] {
             let roster = Roster::configured((1..=nodes).map(|id| (NodeId::new(id), at(id))));
             let replies = (1..=up).map(|id| (at(id), roster.clone())).collect();
-            assert_eq!(serving(&replies).is_some(), serves, "{up} of {nodes}");
+            let survivors =
+                |first| Roster::configured((first..=up).map(|id| (NodeId::new(id), at(id))));
+            assert_eq!(serving(&replies, &survivors(2)).is_some(), serves, "{up} of {nodes}");
+            assert_eq!(serving(&replies, &survivors(1)), None, "no lost node runs");
         }
     }
 }

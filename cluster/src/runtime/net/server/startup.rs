@@ -180,13 +180,12 @@ impl Setup {
             && let Some(configured) = protocol.configured_voters(&members)
             && !self.planted.is(Bug::TrustsShortLists)
         {
-            let has_met = |id| !disk.marks_of(id).is_empty();
-            voters::replace(
-                data_dir.path(),
-                &configured,
-                |id| file.changes.is_forgotten(id),
-                has_met,
-            )?;
+            let history = voters::History {
+                is_new: claim.is_empty || self.is_undecided()?,
+                changes: &file.changes,
+                has_met: &|id| !disk.marks_of(id).is_empty(),
+            };
+            voters::replace(data_dir.path(), &configured, &history)?;
         }
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);
