@@ -269,7 +269,7 @@ fn waiting_candidate_gets_its_reply_without_further_input() {
     sim.submit(n(1), Extended::Extension(request));
     let outcome = sim.poll(sent + 2 * wait).map(|it| it.outcome);
     assert!(
-        matches!(outcome, Some(Ok(Extended::Extension(CandidateReply::Waiting { .. })))),
+        matches!(outcome, Some(Ok(Extended::Extension(CandidateReply::Waiting)))),
         "{outcome:?}"
     );
 }

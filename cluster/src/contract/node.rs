@@ -104,7 +104,8 @@ pub trait Node: Sized + Send + 'static {
     /// Returns the voters if the options of a start determine them, instead of the node's records. The default is `None`.
     ///
     /// A server with a directory refuses to start if the result differs by more than one node from that of the previous
-    /// start, or drops the last peer.
+    /// start, or drops the last peer. It accepts a list that only drops nodes that it has never met, and adds nodes that it
+    /// has met.
     fn configured_voters(_config: &Self::Config, _members: &Members) -> Option<Members> {
         None
     }
@@ -131,10 +132,10 @@ pub trait Node: Sized + Send + 'static {
     /// may be called repeatedly, and again after each later boot. The default implementation does nothing.
     fn on_disk_replaced(&mut self, _now: Now, _out: &mut EffectsOf<Self>) {}
 
-    /// Notifies the node that a running `peer` of a cluster with this name does not accept it as a member.
+    /// Notifies the node that a running `peer` of a cluster with this name does not list it, or has another id.
     ///
     /// An empty node must not take that peer's silence for a failure, and found a cluster without it. A server calls this
-    /// method like [`handle`](Node::handle), after each refused connection. The default implementation does nothing.
+    /// method like [`handle`](Node::handle), after each such refusal. The default implementation does nothing.
     fn on_refused(&mut self, _now: Now, _peer: NodeId, _out: &mut EffectsOf<Self>) {}
 
     /// Replaces the list of nodes that this node can address. The list always contains this node, and later boots

@@ -257,6 +257,7 @@ impl<N: Node> Node for Many<N> {
     const PATTERN: &'static str = "many";
     const TRACKS_DISKS: bool = N::TRACKS_DISKS;
     const CHANGES_MEMBERS: bool = N::CHANGES_MEMBERS;
+    const IGNORES_DUPLICATES: bool = N::IGNORES_DUPLICATES;
 
     type Config = Config<N::Config>;
     type Request = Tagged<N::Request>;

@@ -176,6 +176,15 @@ impl Rebuild {
         })
     }
 
+    fn describe_refusal(&self) -> Option<String> {
+        let (node, _) =
+            self.sources.iter().find(|it| it.1.has_refused && it.1.next == Next::Note)?;
+        Some(format!(
+            "this empty node waits for {node}, which has refused it: run `members add`, or correct the lists of the \
+             nodes and restart this node"
+        ))
+    }
+
     /// Returns `true` if the record that completes the rebuild is durable.
     fn is_over(&self, durable: PersistCount) -> bool {
         self.last.is_some_and(|last| last <= durable)
@@ -278,7 +287,11 @@ impl Rebuilder {
         let rebuild = self.rebuild.as_ref()?;
         match rebuild.dissenter.as_ref().filter(|_| !env.is_recorded && !env.config.joins) {
             Some((node, theirs)) => Some(env.describe_conflict(*node, theirs)),
-            None => env.check_unlisted(Some(env.id)).err().or_else(|| rebuild.describe_wait(env)),
+            None => env
+                .check_unlisted(Some(env.id))
+                .err()
+                .or_else(|| rebuild.describe_wait(env))
+                .or_else(|| rebuild.describe_refusal()),
         }
     }
 

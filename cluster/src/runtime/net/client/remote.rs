@@ -168,14 +168,15 @@ impl<N: NetNode> Remote<N> {
         let nodes = self.nodes(timeout / 2);
         let mut addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
-        // No other node could correct the mistyped address of a single node.
-        let is_unlisted = |seed: &&Address| nodes.len() == 1 && !addresses.contains(seed);
-        let seeds = Vec::from_iter(self.seeds.iter().filter(is_unlisted).cloned());
-        addresses.extend_from_slice(&seeds);
-        if let RosterChange::Add(_, address) | RosterChange::Move(_, address) = change
-            && !seeds.contains(address)
-        {
-            self.check_lineage(address, &addresses, left())?;
+        match (change, &nodes[..], &self.seeds[..]) {
+            // A single node returns from a mistyped address to the one at which it has just replied.
+            (RosterChange::Move(_, address), [_], [seed]) if address == seed => {
+                addresses = vec![seed.clone()];
+            }
+            (RosterChange::Add(_, address) | RosterChange::Move(_, address), ..) => {
+                self.check_lineage(address, &addresses, left())?;
+            }
+            _ => {}
         }
         let roster = self.roster_client(&addresses, left())?.change(change)?;
         self.table.learn(&roster.changes());

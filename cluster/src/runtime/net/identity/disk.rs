@@ -209,6 +209,13 @@ pub(crate) fn stored_origin(directory: &Path) -> Result<Option<Origin>, DataDirE
     Ok(Lineage::read(directory)?.map(Origin::Restored).or(stored))
 }
 
+/// Returns `true` if the node in `directory` has run before but has met no peer, as after a start with wrong options.
+pub(crate) fn is_undecided(directory: &Path) -> Result<bool, DataDirError> {
+    let is_stored = matches!(stored_origin(directory)?, Some(Origin::Undecided { .. }));
+    // An earlier release may have run the node since the origin was written.
+    Ok(is_stored && read(directory)?.is_none_or(|it| !it.knows_peers()))
+}
+
 /// Allows a node to start in `directory` again after its peers have identified the directory as an old copy.
 ///
 /// Call this while the node is stopped, when an operator restores a cluster from that copy. The node is refused again

@@ -37,9 +37,12 @@ pub(crate) struct History<'a> {
 }
 
 impl History<'_> {
-    /// Returns `true` if a node was added to `previous` or was forgotten. The protocol has then stored the voters itself.
-    fn has_changed(&self, previous: &Members) -> bool {
-        self.changes.entries().any(|(id, it)| it.is_forgotten || !previous.contains(id))
+    /// Returns `true` if a voter was forgotten, or if `next` only adds nodes that have joined. The protocol stores such
+    /// changes of its voters itself.
+    fn has_changed(&self, previous: &Members, next: &Members) -> bool {
+        previous.iter().any(|it| self.changes.is_forgotten(it))
+            || previous.iter().all(|it| next.contains(it))
+                && next.iter().all(|it| previous.contains(it) || self.changes.get(it).is_some())
     }
 
     /// Returns `true` if the voters may go from `previous` to `next`.
@@ -64,7 +67,9 @@ pub(crate) fn replace(
     history: &History<'_>,
 ) -> Result<(), DataDirError> {
     match data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored(previous)) if previous == *voters || history.has_changed(&previous) => Ok(()),
+        Some(Stored(previous)) if previous == *voters || history.has_changed(&previous, voters) => {
+            Ok(())
+        }
         Some(Stored(previous)) if !history.permits(&previous, voters) => {
             let found = format!("a cluster with the voters {:?}", previous.as_slice());
             let expected = format!(
@@ -110,6 +115,7 @@ mod tests {
         for (previous, next, met, change, is_accepted) in [
             ("123", "1", "2", 0, false),
             ("123", "1", "2", 2, false),
+            ("123", "1", "2", 4, false),
             ("12", "1", "2", 0, false),
             ("12345", "123", "2345", 0, false),
             ("123", "12345", "23", 0, false),
@@ -121,7 +127,7 @@ mod tests {
             ("127", "123", "23", 0, true),
             ("178", "123", "new", 0, true),
             ("123", "1", "23", -3, true),
-            ("1", "123", "23", 2, true),
+            ("1", "12", "2", 2, true),
         ] {
             let directory = tempfile::tempdir().unwrap();
             let start = |ids| start(directory.path(), ids, met, change);

@@ -24,7 +24,6 @@ use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
-use crate::net::identity::origin::Origin;
 use crate::net::identity::{lineage, voters};
 use crate::net::limits::Limits;
 use crate::net::logging;
@@ -117,10 +116,8 @@ impl Setup {
         }
     }
 
-    /// Returns `true` if the node has run before, but has met no peer, as after a first start with wrong options.
     fn is_undecided(&self) -> Result<bool, DataDirError> {
-        let origin = self.directory.as_deref().map_or(Ok(None), disk::stored_origin)?;
-        Ok(matches!(origin, Some(Origin::Undecided { .. })))
+        self.directory.as_deref().map_or(Ok(false), disk::is_undecided)
     }
 
     /// Returns `true` if the journal has records of a cluster.
