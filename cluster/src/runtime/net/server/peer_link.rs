@@ -13,6 +13,7 @@ use crate::net::identity::lineage::Lineage;
 use crate::net::identity::marks::Mark;
 use crate::net::identity::origin::Answer;
 use crate::net::logging;
+use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connection::{Connection, PushOutcome};
@@ -208,7 +209,7 @@ impl ConnectorEvents for PeerLink {
             ConnectionError::Refused(Refused { reason: Reason::Stranger | Reason::Address, .. })
         );
         self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
-        if objects {
+        if objects && !Planted::ambient().is(Bug::FoundsUnasked) {
             (self.tell)(News::Refused(self.to));
         }
     }
