@@ -103,9 +103,9 @@ pub trait Node: Sized + Send + 'static {
 
     /// Returns the voters if the options of a start determine them, instead of the node's records. The default is `None`.
     ///
-    /// A server with a directory refuses to start if the result differs by more than one node from that of the previous
-    /// start, or drops the last peer. It accepts a list that only drops nodes that it has never met, and adds nodes that it
-    /// has met.
+    /// A server with a directory compares the result with that of its previous start, until the roster has forgotten one of
+    /// those voters. The result may add or omit one node, add nodes that have joined, or correct ids that the server has
+    /// never met. The server refuses to start with any other change, or without its last peer.
     fn configured_voters(_config: &Self::Config, _members: &Members) -> Option<Members> {
         None
     }

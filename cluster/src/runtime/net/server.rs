@@ -6,7 +6,6 @@
 pub(crate) mod acceptor;
 pub(crate) mod awaitable;
 pub(crate) mod builder;
-pub(crate) mod callers;
 pub(crate) mod founding;
 pub(crate) mod handle;
 pub(crate) mod handler;
@@ -30,4 +29,5 @@ pub(crate) mod session;
 pub(crate) mod startup;
 pub(crate) mod state;
 pub(crate) mod ticker;
+pub(crate) mod unlisted;
 pub(crate) mod unsent;

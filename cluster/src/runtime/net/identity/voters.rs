@@ -28,7 +28,7 @@ impl FromStr for Stored {
 }
 
 /// The facts about a directory that determine whether its previous voters count.
-pub(crate) struct History<'a> {
+pub(crate) struct KnownPeers<'a> {
     /// Whether the node has not been part of a cluster yet.
     pub(crate) is_new: bool,
     /// The changes of the roster.
@@ -36,7 +36,7 @@ pub(crate) struct History<'a> {
     pub(crate) has_met: &'a dyn Fn(NodeId) -> bool,
 }
 
-impl History<'_> {
+impl KnownPeers<'_> {
     /// Returns `true` if a voter was forgotten, or if `next` only adds nodes that have joined. The protocol stores such
     /// changes of its voters itself.
     fn has_changed(&self, previous: &Members, next: &Members) -> bool {
@@ -64,13 +64,13 @@ impl History<'_> {
 pub(crate) fn replace(
     directory: &Path,
     voters: &Members,
-    history: &History<'_>,
+    known: &KnownPeers<'_>,
 ) -> Result<(), DataDirError> {
     match data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored(previous)) if previous == *voters || history.has_changed(&previous, voters) => {
+        Some(Stored(previous)) if previous == *voters || known.has_changed(&previous, voters) => {
             Ok(())
         }
-        Some(Stored(previous)) if !history.permits(&previous, voters) => {
+        Some(Stored(previous)) if !known.permits(&previous, voters) => {
             let found = format!("a cluster with the voters {:?}", previous.as_slice());
             let expected = format!(
                 "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
@@ -106,7 +106,7 @@ mod tests {
         replace(
             directory,
             &members(ids),
-            &History { is_new: met == "new", changes: &changes, has_met },
+            &KnownPeers { is_new: met == "new", changes: &changes, has_met },
         )
     }
 

@@ -213,7 +213,8 @@ impl<N: NetNode> Builder<N> {
     /// check its progress.
     ///
     /// A node that lists only itself blocks for up to a second in an empty directory. The start fails if a running cluster
-    /// with the same name contacts the node as its member in that time.
+    /// with the same name contacts the node as its member in that time. The first start after
+    /// [`forget_lost`](crate::net::forget_lost) blocks in the same way, and fails if the lost nodes still serve.
     ///
     /// # Errors
     /// Returns a [`StartError`] that names the invalid setting or the failed operation. Nothing is left running.

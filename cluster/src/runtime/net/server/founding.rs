@@ -43,7 +43,7 @@ impl Founding {
         Ok(Some(Self { directory: directory.to_owned() }))
     }
 
-    /// Completes the check, given the [callers](super::callers).
+    /// Completes the check, given the [unlisted nodes](super::unlisted) that have connected.
     pub(crate) fn finish(self, callers: &BTreeSet<NodeId>) -> Result<(), DataDirError> {
         let Some(caller) = callers.first().map(NodeId::to_string) else {
             return data_dir::remove(&self.directory, FILE);

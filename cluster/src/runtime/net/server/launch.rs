@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicBool;
 use crossbeam_channel::{Receiver, Sender};
 
 use super::acceptor::Acceptor;
-use super::callers::Callers;
 use super::handler::ServerHandler;
 use super::hosted::{Inbox, Workers};
 use super::peer_link::PeerLink;
@@ -21,6 +20,7 @@ use super::session::ClientBudgets;
 use super::startup::{Claim, Startup};
 use super::state::ServerState;
 use super::ticker::Ticker;
+use super::unlisted::UnlistedPeers;
 use super::unsent::Unsent;
 use crate::net::error::StartError;
 use crate::net::identity::admission::{Admission, Finding};
@@ -87,20 +87,20 @@ impl Launch {
         let (rivals, founding) = (self.startup.rivals.take(), self.startup.founding.take());
         let recovery = self.startup.recovery.clone();
         let survivors = recovery.as_ref().map(|it| it.survivors()).unwrap_or_default();
-        let callers =
-            (rivals.is_some() || founding.is_some()).then(|| Arc::new(Callers::new(survivors)));
+        let unlisted = (rivals.is_some() || founding.is_some())
+            .then(|| Arc::new(UnlistedPeers::new(survivors)));
         // The node must not serve while it may be a second cluster, or may overwrite a longer log.
-        let pauses = callers.is_some() || recovery.is_some();
+        let pauses = unlisted.is_some() || recovery.is_some();
         if pauses {
             self.state.inbox.control(Control::Pause);
         }
         let running =
-            self.start_threads(workers, callers.clone()).map_err(StartError::system(ATTEMPT))?;
-        if let Some(callers) = callers {
-            let nodes = callers.collect(&running.state.net.limits);
+            self.start_threads(workers, unlisted.clone()).map_err(StartError::system(ATTEMPT))?;
+        if let Some(unlisted) = unlisted {
+            let nodes = unlisted.collect(&running.state.net.limits);
             rivals.map(|it| it.finish(&nodes)).transpose()?;
             founding.map(|it| it.finish(&nodes)).transpose()?;
-            callers.close();
+            unlisted.close();
         }
         if let Some((ticker, recovery)) = running.ticker.as_ref().zip(recovery) {
             ticker.settle(recovery);
@@ -113,7 +113,7 @@ impl Launch {
     fn start_threads(
         self,
         workers: Arc<dyn Workers>,
-        callers: Option<Arc<Callers>>,
+        unlisted: Option<Arc<UnlistedPeers>>,
     ) -> io::Result<Running> {
         let Self { state, answers, startup, event_loop, roster_tasks: (roster_tasks, tasks) } =
             self;
@@ -127,7 +127,7 @@ impl Launch {
             boot_id,
             peers: Arc::clone(&state.peers),
             roster_tasks: roster_tasks.clone(),
-            callers,
+            unlisted,
             recovery,
             roles: setup.roles,
             planted: setup.planted,

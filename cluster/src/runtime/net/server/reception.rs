@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
-use super::callers::Callers;
 use super::hosted::Inbox;
 use super::peer_table::{PeerTable, Peers};
 use super::recovery::Recovery;
 use super::roles::Roles;
 use super::roster_task::RosterTask;
 use super::session::{ClientBudgets, ClientProfile, Session};
+use super::unlisted::UnlistedPeers;
 use super::unsent::Unsent;
 use crate::net::identity::admission::{Admission, Declaration};
 use crate::net::identity::boot::{BootId, Initiator};
@@ -35,7 +35,7 @@ pub(crate) struct Reception {
     pub(crate) boot_id: BootId,
     pub(crate) peers: Arc<PeerTable>,
     pub(crate) roster_tasks: Sender<RosterTask>,
-    pub(crate) callers: Option<Arc<Callers>>,
+    pub(crate) unlisted: Option<Arc<UnlistedPeers>>,
     pub(crate) recovery: Option<Arc<Recovery>>,
     pub(crate) roles: Roles,
     pub(crate) planted: Planted,
@@ -79,11 +79,11 @@ impl Reception {
         let dismisses = is_current && !is_empty && !self.planted.is(Bug::FoundsUnasked);
         let is_dismissed = |id| dismisses && roster.is_forgotten(id) && !was_added(id);
         let is_peer = |id| {
-            if let Some(callers) = &self.callers
+            if let Some(unlisted) = &self.unlisted
                 && !is_empty
                 && !members.contains(id)
                 && connection.is_for(&cluster.host_of(id)).is_ok()
-                && callers.note(id)
+                && unlisted.note(id)
             {
                 return false;
             }
@@ -132,7 +132,7 @@ impl Reception {
             Initiator::Client
                 if node.is_none()
                     && roster.has_changes()
-                    && self.callers.as_ref().is_some_and(|it| it.is_pending()) =>
+                    && self.unlisted.as_ref().is_some_and(|it| it.is_pending()) =>
             {
                 return Err(std::io::Error::other("the node is checking its recovery").into());
             }

@@ -3,7 +3,7 @@
 //! The server asks those nodes twice, and follows their rosters to the nodes that it does not know. The first round
 //! precedes its own connections, which would dissolve a healthy cluster. The second round follows them while the node is
 //! paused, so that two recovered nodes that start at the same moment find each other. A lost node that
-//! [connects](super::callers) in between, but that neither round can reach, counts as serving.
+//! [connects](super::unlisted) in between, but that neither round can reach, counts as serving.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -177,12 +177,12 @@ impl Setup {
             && let Some(configured) = protocol.configured_voters(&members)
             && !self.planted.is(Bug::TrustsShortLists)
         {
-            let history = voters::History {
+            let known = voters::KnownPeers {
                 is_new: claim.is_empty || self.is_undecided()?,
                 changes: &file.changes,
                 has_met: &|id| !disk.marks_of(id).is_empty(),
             };
-            voters::replace(data_dir.path(), &configured, &history)?;
+            voters::replace(data_dir.path(), &configured, &known)?;
         }
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);

@@ -11,14 +11,14 @@ use crate::runtime::lock;
 /// The longest delay of a start, whatever the backoff of reconnects.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) struct Callers {
+pub(crate) struct UnlistedPeers {
     /// The nodes that are expected although they may be unlisted.
     expected: Vec<NodeId>,
     /// `None` once the check has passed.
     nodes: Mutex<Option<BTreeSet<NodeId>>>,
 }
 
-impl Callers {
+impl UnlistedPeers {
     pub(crate) fn new(expected: Vec<NodeId>) -> Self {
         Self { expected, nodes: Mutex::new(Some(BTreeSet::new())) }
     }
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn unexpected_callers_are_recorded_and_refused_until_the_check_has_passed() {
         let [survivor, lost] = [1, 2].map(NodeId::new);
-        let callers = Callers::new(vec![survivor]);
+        let callers = UnlistedPeers::new(vec![survivor]);
         assert_eq!([survivor, lost, lost].map(|it| callers.note(it)), [false, true, true]);
         let limits = Limits { rest_max: Duration::ZERO, ..Limits::default() };
         assert_eq!(callers.collect(&limits), [lost].into());
