@@ -38,7 +38,7 @@ pub use logging::Logging;
 pub use manual::Manual;
 pub(crate) use output::detached_stderr;
 pub use peers::*;
-pub use recover::RecoverArgs;
+pub use recover::{RecoverArgs, SkipOutcome};
 pub use redis::{Redis, RedisPort, RedisSecurity};
 pub use serving::{Running, Serving};
 pub use table::table;

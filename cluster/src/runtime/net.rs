@@ -188,7 +188,7 @@ pub use transport::frame::PROTOCOL;
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    identity::data_dir::check_unused, identity::succession::Succession,
+    identity::data_dir::check_unused, identity::skips::Skips, identity::succession::Succession,
     server::recovery::read_succession, server::recovery::store_succession, server::startup::advise,
 };
 

@@ -92,7 +92,8 @@ fn is_regular(site: &Site) -> bool {
 
 /// Runs a few random tests. The cluster must be at rest before and after them.
 pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng) -> Result<(), Failure> {
-    if !is_regular(site) {
+    // Most tests stop a node, which a store with W = 1 needs for each read.
+    if !is_regular(site) || site.writes_once {
         return Ok(());
     }
     site.note("# acceptance tests");

@@ -37,6 +37,8 @@ impl Clients {
         let has_redis = site.options.contains("--redis");
         let further: &[_] = match site.program {
             Program::Raft if has_redis => &["redis", "counter"],
+            // Their reads of a majority could miss a write.
+            Program::Quorum if site.writes_once => &[],
             Program::Quorum if has_redis => &["redis"],
             Program::Quorum => &["keyspaces"],
             _ => &[],

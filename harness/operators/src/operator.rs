@@ -56,6 +56,7 @@ impl Operator {
                 Mistake::WrongMachine
                     | Mistake::OmitPeers
                     | Mistake::OmitList
+                    | Mistake::EditList
                     | Mistake::ListFirst
                     | Mistake::RecoverNeedlessly
                     | Mistake::FoundApart

@@ -42,6 +42,8 @@ pub(crate) enum Mistake {
     OldCommandLine,
     /// Starts a replacement or a member without `--join`, and with only its own address.
     OmitPeers,
+    /// Restarts a member with a list that lacks ids, or has further ones.
+    EditList,
     /// Restarts a member with `--join` in place of its list.
     OmitList,
     /// Starts a further machine with a longer list, and then corrects that to `--join`.
@@ -74,6 +76,8 @@ pub struct Plan {
     pub(crate) program: Program,
     pub(crate) seed: u64,
     pub(crate) steps: Vec<Step>,
+    /// Whether `quorum` acknowledges a write with a single copy. Such a plan loses no disk.
+    pub(crate) writes_once: bool,
     pub(crate) bug: Option<Bug>,
 }
 
@@ -81,8 +85,10 @@ impl Plan {
     /// Draws the plan of `seed`.
     pub fn draw(program: Program, seed: u64) -> Self {
         let mut rng = Rng::from_seed(seed).fork(program as u64);
-        let steps = (0..rng.within(2..=4)).map(|_| Step::draw(program, &mut rng)).collect();
-        Self { program, seed, steps, bug: None }
+        let steps = Vec::from_iter((0..rng.within(2..=4)).map(|_| Step::draw(program, &mut rng)));
+        let writes_once =
+            program == Program::Quorum && steps.iter().all(Step::keeps_disks) && rng.below(3) == 0;
+        Self { program, seed, steps, writes_once, bug: None }
     }
 
     /// Plants `bug` in all processes.
@@ -118,11 +124,18 @@ impl fmt::Display for Plan {
             let mistake = step.mistake.map(|it| format!("+{it:?}")).unwrap_or_default();
             format!("{:?}{mistake}", step.procedure)
         };
-        f.write_str(&Vec::from_iter(self.steps.iter().map(describe)).join(", "))
+        f.write_str(&Vec::from_iter(self.steps.iter().map(describe)).join(", "))?;
+        f.write_str(if self.writes_once { " with W=1" } else { "" })
     }
 }
 
 impl Step {
+    fn keeps_disks(&self) -> bool {
+        use Procedure::*;
+        [Restart, Add, Remove, Swap, Readdress, Rebalance].contains(&self.procedure)
+            && self.mistake != Some(Mistake::WrongDirectory)
+    }
+
     fn draw(program: Program, rng: &mut Rng) -> Self {
         use {Mistake::*, Procedure::*};
         let online = [Restart, Add, Remove, Swap, Readdress, Rebalance];
@@ -160,6 +173,8 @@ impl Step {
             (Restart, Some(SwitchOn)) if seed % 4 == 2 && program.has_log() => {
                 Some(RecoverNeedlessly)
             }
+            (Restart, Some(Repeat)) if seed.is_multiple_of(2) => Some(EditList),
+            (Excise, Some(OldCommandLine | WrongDirectory)) => Some(Skip),
             (Add, Some(SwitchOn)) if seed.is_multiple_of(2) => Some(ListFirst),
             (Add | Swap, Some(OldCommandLine)) => Some(FoundApart),
             _ => mistake,

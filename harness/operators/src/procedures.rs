@@ -1,6 +1,7 @@
 //! The procedures of `docs/operations.md` and `docs/backups.md`.
 
 mod damage;
+mod excision;
 mod machines;
 mod recovery;
 mod restarts;
@@ -46,7 +47,7 @@ pub(crate) fn perform(
         Procedure::Restore => restarts::restore(operator, clients),
         Procedure::Recover => recovery::recover(operator, clients),
         Procedure::Recreate => restarts::recreate(operator, clients),
-        Procedure::Excise => restarts::excise(operator, clients),
+        Procedure::Excise => excision::excise(operator, clients),
         _ => perform_online(operator, procedure),
     }
 }

@@ -52,7 +52,7 @@ impl Program {
     }
 
     /// Draws the other options of `run` that are the same on all nodes. Long timeouts mean few heartbeats to simulate.
-    pub(crate) fn draw_options(self, rng: &mut Rng) -> String {
+    pub(crate) fn draw_options(self, writes_once: bool, rng: &mut Rng) -> String {
         let mut optional = |option| if rng.below(3) == 0 { option } else { "" };
         match self {
             Self::Bully => format!(
@@ -71,8 +71,12 @@ impl Program {
                 optional("--no-speculative-reads"),
                 optional("--disk-storage 16"),
                 optional("--hint-window 2s"),
-                ["", "", "--replication 5 --read-quorum 3 --write-quorum 3", datacentres::OPTIONS]
-                    [rng.index(4)]
+                match rng.index(4) {
+                    _ if writes_once => "--read-quorum 3 --write-quorum 1",
+                    0 | 1 => "",
+                    2 => "--replication 5 --read-quorum 3 --write-quorum 3",
+                    _ => datacentres::OPTIONS,
+                }
             ),
         }
     }

@@ -33,6 +33,7 @@ const REMEDIES: &[&str] = &[
     "expected nodes of the cluster",
     "expected only the members",
     "its number of nodes",
+    "run that command again",
     "run the restore again",
     "start only that node",
     "start with the previous replication",

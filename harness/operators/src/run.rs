@@ -48,7 +48,7 @@ fn join<T>(thread: JoinHandle<T>) -> T {
 fn control(world: &World, plan: &Plan) -> Report {
     plan.bug.inspect(|bug| world.plant(&format!("{bug:?}")));
     let mut rng = Rng::from_seed(plan.seed);
-    let site = Arc::new(Site::new(world, plan.program, &mut rng));
+    let site = Arc::new(Site::new(world, plan, &mut rng));
     let is_over = Arc::new(AtomicBool::new(false));
     let (supervised, stops) = (Arc::clone(&site), Arc::clone(&is_over));
     let supervisor = spawn(move || {

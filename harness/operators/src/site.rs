@@ -11,6 +11,7 @@ use machines::{Exit, Machine, Process, Tree, World};
 use platform::sync::lock;
 
 use crate::ledger::Ledger;
+use crate::plan::Plan;
 use crate::program::Program;
 use crate::telemetry::{Metrics, Recorders};
 use crate::{certificates, datacentres};
@@ -93,6 +94,8 @@ pub(crate) struct Site {
     /// Whether each start of a node finds another wall clock. Sites whose keys expire have correct clocks.
     has_wrong_clocks: bool,
     pub(crate) has_tls: bool,
+    /// Whether `quorum` has W = 1.
+    pub(crate) writes_once: bool,
     /// Whether the applications of `dlock` use `dlock::connect` instead of `Locks`.
     pub(crate) uses_url: bool,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
@@ -113,8 +116,9 @@ impl Outcome {
 }
 
 impl Site {
-    pub(crate) fn new(world: &World, program: Program, rng: &mut Rng) -> Self {
-        let (options, uses_names) = (program.draw_options(rng), rng.below(4) == 0);
+    pub(crate) fn new(world: &World, plan: &Plan, rng: &mut Rng) -> Self {
+        let Plan { program, writes_once, .. } = *plan;
+        let (options, uses_names) = (program.draw_options(writes_once, rng), rng.below(4) == 0);
         let (redis, has_tls) = (program.draw_redis_options(rng), rng.below(8) == 0);
         let options =
             format!("{options}{redis} {}", if has_tls { certificates::ROLES } else { "" });
@@ -126,6 +130,7 @@ impl Site {
             has_wrong_clocks: program != Program::Quorum && redis.is_empty() && rng.below(3) == 0,
             has_priorities: program == Program::Bully && rng.below(3) == 0,
             has_tls,
+            writes_once,
             uses_url: program == Program::Dlock && rng.clone().fork(0).below(3) == 0,
             ledger: Arc::default(),
             recorders: Recorders::default(),

@@ -194,3 +194,8 @@ fn operator_finds_a_recovery_that_displaces_a_changed_cluster() {
 fn operator_finds_a_member_that_elects_itself_alone() {
     hunt(Program::Bully, Bug::TrustsShortLists, "Restart+OmitPeers");
 }
+
+#[test]
+fn operator_finds_an_entry_that_only_some_nodes_have_skipped() {
+    hunt(Program::Raft, Bug::IgnoresSkips, "Excise+Skip");
+}

@@ -1,9 +1,11 @@
 //! Manual recovery for a cluster that has permanently lost its majority or cannot start. See `raft::recovery`.
 
-use anyhow::{Context, bail};
-use cluster::cli::{RecoverArgs, say};
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use cluster::cli::{RecoverArgs, SkipOutcome, say};
 use raft::recovery::{SkipError, Skipped, Survivor, skip};
-use raft::{Config, LogIndex};
+use raft::{Config, LogIndex, Position};
 
 use crate::program::map::Map;
 
@@ -36,14 +38,9 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
         })
     };
     if let Some(index) = skipped.map(LogIndex::new) {
-        match skip::<Map>(data, index) {
-            Err(error @ SkipError::NoEntry { .. }) => {
-                let last = open()?.survey().last;
-                let reason = if last.index < index { LAGS } else { IN_SNAPSHOT };
-                bail!("{}: {error}, which ends at {last:?}; {reason}", data.display());
-            }
-            skipped => report(index, &skipped.with_context(|| data.display().to_string())?)?,
-        }
+        let last = || Ok(open()?.survey().last);
+        let skipped = left.skip(index.get(), || delete(data, index, last))?;
+        report(index, &skipped.with_context(|| data.display().to_string())?)?;
     }
     let survivor = open()?;
     let survey = survivor.survey();
@@ -69,15 +66,42 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     Ok(())
 }
 
+/// Deletes the entry at `index`. `last` returns the end of the log.
+fn delete(
+    data: &Path,
+    index: LogIndex,
+    last: impl FnOnce() -> anyhow::Result<Position>,
+) -> (SkipOutcome, anyhow::Result<Skipped>) {
+    let (outcome, error) = match skip::<Map>(data, index) {
+        Ok(skipped) if skipped.is_in_snapshot => return (SkipOutcome::Kept, Ok(skipped)),
+        Ok(skipped) => return (SkipOutcome::Deleted, Ok(skipped)),
+        Err(error @ SkipError::NoEntry { .. }) => match last() {
+            Ok(last) if last.index < index => {
+                (SkipOutcome::Lacking, anyhow!("{error}, which ends at {last:?}; {LAGS}"))
+            }
+            Ok(last) => {
+                (SkipOutcome::Kept, anyhow!("{error}, which ends at {last:?}; {IN_SNAPSHOT}"))
+            }
+            Err(error) => (SkipOutcome::Failed, error),
+        },
+        Err(error @ SkipError::Configuration { .. }) => (SkipOutcome::Kept, error.into()),
+        Err(error @ SkipError::Open(_)) => (SkipOutcome::Failed, error.into()),
+        Err(error) => (SkipOutcome::Interrupted, error.into()),
+    };
+    (outcome, Err(error))
+}
+
 fn report(index: LogIndex, skipped: &Skipped) -> anyhow::Result<()> {
     say!(
         "deleted the entry at {index}: if it was an acknowledged write, that write is lost, and later commands apply \
          without it"
     )?;
-    say!("repeat this on every node before you start any, or their maps will differ")?;
+    say!("repeat this on every node before you start any, or the nodes will refuse each other")?;
     say!(
-        "the original journal is in {}: to undo this, restore it before any node starts",
-        skipped.backup.display()
+        "the original journal is in {}: to undo this before any node starts, restore it, and remove the line `deleted {}` \
+         from the file `skipped`",
+        skipped.backup.display(),
+        index.get()
     )?;
     if skipped.is_in_snapshot {
         say!("{IN_SNAPSHOT}")?;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Failure, node};
 use crate::runtime::net::{
-    DataDirError, Succession, accept_old_copy, check_unused, forget_lost, owner_of,
+    DataDirError, Skips, Succession, accept_old_copy, check_unused, forget_lost, owner_of,
     read_succession, store_succession,
 };
 use crate::{InvalidConfig, Members, NodeId};
@@ -25,6 +25,23 @@ pub struct RecoverArgs {
     /// option, the command only shows the members
     #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = node, alias = "go-on-with")]
     survivors: Vec<NodeId>,
+}
+
+/// The result of an attempt to delete an entry from a node's log.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SkipOutcome {
+    /// The node's state lacks the effect of the entry.
+    Deleted,
+    /// The log ends before the entry.
+    Lacking,
+    /// The node's state keeps the effect of the entry.
+    Kept,
+    /// The attempt has failed before it changed anything.
+    Failed,
+    /// The attempt has failed, and may have changed the log.
+    Interrupted,
 }
 
 impl RecoverArgs {
@@ -83,6 +100,36 @@ impl RecoverArgs {
     /// Fails if the directory cannot be written.
     pub fn record(&self, base: (u64, u64), term: u64) -> Result<(), DataDirError> {
         store_succession(&self.data, &Succession { base, term, survivors: self.survivors.clone() })
+    }
+
+    /// Calls `delete`, which deletes the entry at `index`, and records its outcome. The node then refuses peers with
+    /// other deletions.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read or written.
+    #[doc(hidden)]
+    pub fn skip<T>(
+        &self,
+        index: u64,
+        delete: impl FnOnce() -> (SkipOutcome, T),
+    ) -> Result<T, DataDirError> {
+        if owner_of(&self.data)?.is_none() {
+            // No server has used the directory. It may be a journal, which tolerates no further files.
+            return Ok(delete().1);
+        }
+        let mut skips = Skips::read(&self.data)?;
+        let is_first_attempt = skips.unfinished.insert(index);
+        skips.write(&self.data)?;
+        let (outcome, output) = delete();
+        match outcome {
+            SkipOutcome::Deleted => _ = skips.deleted.insert(index),
+            SkipOutcome::Lacking => _ = skips.lacking.insert(index),
+            SkipOutcome::Kept => {}
+            SkipOutcome::Failed if is_first_attempt => {}
+            SkipOutcome::Failed | SkipOutcome::Interrupted => return Ok(output),
+        }
+        skips.unfinished.remove(&index);
+        skips.write(&self.data).map(|()| output)
     }
 
     /// Returns the nodes that will continue. Empty if the command only shows the current state.

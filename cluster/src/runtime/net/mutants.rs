@@ -47,6 +47,8 @@ pub enum Bug {
     MissesUnknownRivals,
     /// A node with data starts with any list of voters, even if that list could elect a second leader.
     TrustsShortLists,
+    /// Nodes accept each other although only one of them has skipped an entry.
+    IgnoresSkips,
 }
 
 #[cfg(feature = "mutants")]
@@ -72,6 +74,7 @@ impl Bug {
         Self::ListsForeignNodes,
         Self::MissesUnknownRivals,
         Self::TrustsShortLists,
+        Self::IgnoresSkips,
     ];
 }
 

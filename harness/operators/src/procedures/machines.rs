@@ -36,13 +36,28 @@ pub(super) fn restart(operator: &mut Operator) -> Result<(), Stalled> {
     Ok(())
 }
 
-/// May start a member with only its own address, or with only `--join`. It must then be a full member, or not be ready.
+/// May start a member with other ids in its list, or with only `--join`. It must then be a full member, or not be ready.
 fn start_with_other_peers(operator: &mut Operator, id: Id, host: HostId) -> Result<(), Stalled> {
     let site = operator.site.clone();
     if site.members().len() < 3 {
         return Ok(());
     } else if operator.slips(Mistake::OmitPeers, "the node lists only itself") {
+        if site.program == Program::Bully && operator.coin() {
+            site.note(format_args!(
+                "# db-{host} is upgraded from a release without the file `voters`"
+            ));
+            site.machine(host).put(&format!("{DATA}/voters"), None);
+        }
         site.start(host, &listing(id, [(id, site.address(host))]));
+    } else if operator.slips(Mistake::EditList, "the list has other ids") {
+        let mut nodes = site.wanted_roster();
+        nodes.retain(|&other, _| other == id || operator.rng.below(3) > 0);
+        nodes.extend(
+            (90..93)
+                .filter(|_| operator.rng.below(3) == 0)
+                .map(|it| (it, format!("10.0.0.{it}:7001"))),
+        );
+        site.start(host, &site.line_with(id, nodes));
     } else if operator.slips(Mistake::OmitList, "`--join` replaces the list") {
         site.start(host, &site.joining_line(id, host));
     } else {

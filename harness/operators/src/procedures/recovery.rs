@@ -2,8 +2,9 @@
 
 use platform::thread::sleep;
 
-use super::machines::{ALERT, add, add_machine, lose, pick_member, remove_machine};
+use super::machines::{ALERT, add, add_machine, lose, new_member, pick_member, remove_machine};
 use super::restarts::until_serving;
+use super::roles::add_as;
 use crate::clients::{Clients, TTL};
 use crate::health;
 use crate::operator::{Operator, Stalled};
@@ -17,8 +18,16 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     if is_large {
         (operator.site.members().len()..6).try_for_each(|_| add(operator))?;
     }
-    let (site, all) = (operator.site.clone(), operator.site.member_ids());
+    let site = operator.site.clone();
     let mut survivors = Vec::from_iter(site.members());
+    let witness =
+        (site.program == Program::Raft && operator.rng.below(5) == 0).then(|| new_member(operator));
+    if let Some(witness) = witness {
+        add_as(&mut Operator::new(&site, operator.rng.fork(2), None), witness, "witness")?;
+        // The recovery is refused if the witness is ahead, which the operator does not check.
+        operator.has_erred = true;
+    }
+    let all = site.member_ids();
     operator.rng.shuffle(&mut survivors);
     let count = if is_large { 3 } else { 1 + operator.rng.index(survivors.len() / 2) };
     let lost = survivors.split_off(count);
@@ -37,6 +46,11 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     // Every running node has received the earlier writes after this time.
     let begun = site.world.elapsed();
     sleep(2 * SECOND);
+    if witness.is_some() && operator.coin() {
+        survivors.iter().for_each(|it| _ = site.stop(it.1));
+        sleep(3 * SECOND);
+    }
+    survivors.extend(witness);
     for (id, host) in lost {
         lose(&site, host, false);
         site.state().members.remove(&id);
@@ -50,7 +64,8 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         let last = |&(id, host): &(Id, HostId)| last_entry(&site, host, &command(id));
         let reads_refusals = !is_first && operator.coin();
         let rank = |it: &(Id, HostId)| (reads_refusals && is_advised(&site, it.0), last(it));
-        let (id, host) = survivors.iter().copied().max_by_key(rank).expect("a survivor");
+        let replicas = survivors.iter().copied().filter(|&it| Some(it) != witness);
+        let (id, host) = replicas.max_by_key(rank).expect("a survivor");
         if !std::mem::take(&mut is_first) {
             // The first attempt may have excluded the other survivors.
             survivors.retain(|it| it.0 == id);
@@ -91,6 +106,10 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         }
         Ok(())
     });
+    if let Some((id, _)) = witness {
+        // The repair forgets the witness.
+        site.state().members.remove(&id);
+    }
     recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
 }
 
@@ -137,7 +156,7 @@ fn is_advised(site: &Site, id: Id) -> bool {
 }
 
 /// Inspects a survivor, and returns the term and the index of its last entry.
-fn last_entry(site: &Site, host: HostId, command: &str) -> Vec<u64> {
+pub(super) fn last_entry(site: &Site, host: HostId, command: &str) -> Vec<u64> {
     let output = site.run(host, command).output;
     let position =
         output.split_once("ends at ").and_then(|it| it.1.lines().next()).unwrap_or_default();

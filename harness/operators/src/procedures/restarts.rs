@@ -164,31 +164,3 @@ fn verify(operator: &mut Operator, file: &Tree) {
         }
     }
 }
-
-/// "A command that no node can read", for a write that is made for this purpose.
-pub(super) fn excise(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
-    let (site, all, members) =
-        (operator.site.clone(), operator.site.member_ids(), operator.site.members());
-    clients.stop();
-    let begun = site.world.elapsed();
-    clients::probe(&site)?;
-    site.ledger().roll_back(begun);
-    let committed = members.values().filter_map(|&host| site.metric(host, "cluster_committed"));
-    let index = committed.max().ok_or("no node reports its commit index")?;
-    members.values().for_each(|&host| _ = site.stop(host));
-    for (&id, &host) in &members {
-        let command = format!("recover --data {DATA} --id {id} --nodes {all} --skip {index}");
-        operator.rehearse(host, &command);
-        let outcome = site.run(host, &command);
-        let report =
-            if outcome.is_success() { "deleted the entry at" } else { "there is no entry" };
-        if !outcome.output.contains(report) || !outcome.output.contains(&format!("i{index}")) {
-            site.ledger().fail("a command cannot be completed", outcome.output);
-        }
-    }
-    members
-        .values()
-        .for_each(|&host| site.start(host, &site.host(host, |it| it.right_line.clone())));
-    clients.start();
-    members.into_values().try_for_each(|host| operator.await_ready(host))
-}

@@ -6,7 +6,7 @@ use super::machines::{add, add_machine, change_layout, new_member, pick_member, 
 use crate::faults;
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
-use crate::site::SECOND;
+use crate::site::{HostId, Id, SECOND};
 
 pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
     let ((id, _), variant) = (pick_member(operator), operator.rng.below(4));
@@ -36,13 +36,23 @@ pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
     Ok(())
 }
 
+/// Starts a new `raft` node, and adds it as a learner or a witness.
+pub(super) fn add_as(
+    operator: &mut Operator,
+    (id, host): (Id, HostId),
+    role: &str,
+) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    operator.start(host, &site.listing_line(id));
+    operator.command(0, &format!("members add-{role} {id}={}", site.address(host)))?;
+    operator.await_ready(host)
+}
+
 /// Adds a `raft` node in `role`, restarts any node, and removes the new node again.
 fn try_role(operator: &mut Operator, role: &str) -> Result<(), Stalled> {
-    let (site, member @ (id, host)) = (operator.site.clone(), new_member(operator));
+    let (site, member @ (id, _)) = (operator.site.clone(), new_member(operator));
     let mut serve = || {
-        operator.start(host, &site.listing_line(id));
-        operator.command(0, &format!("members add-{role} {id}={}", site.address(host)))?;
-        operator.await_ready(host)?;
+        add_as(operator, member, role)?;
         let (_, other) = pick_member(operator);
         let line = site.host(other, |it| it.right_line.clone());
         if line.is_empty() {

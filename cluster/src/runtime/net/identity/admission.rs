@@ -1,5 +1,5 @@
-//! Decides whether two nodes may communicate. Their settings and [lineages](super::lineage) must match, and neither may
-//! run on an old copy of its disk.
+//! Decides whether two nodes may communicate. Their settings, [lineages](super::lineage) and
+//! [skipped entries](super::skips) must match, and neither may run on an old copy of its disk.
 //!
 //! Each side of a handshake sends a [`Declaration`] and checks the other side's. A node checks its own disk, because
 //! only that node has the disk's history. This check happens before the node sends a welcome or a message.
@@ -18,6 +18,7 @@ use super::disk::Disk;
 use super::lineage::Lineage;
 use super::marks::Mark;
 use super::origin::{Ancestry, Answer, Contact, Meeting, Origin, Survey};
+use super::skips::Summary;
 use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::runtime::lock;
@@ -36,6 +37,10 @@ const LINEAGE: &str = "@lineage";
 const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the same name, so put the right one back, \
     or move it away and start the node with `--join`. If the other nodes have started empty instead, keep this \
     directory, and see \"A directory of another cluster\" in the manual";
+/// The name under which a declaration has the summary of the skipped entries, if there are any.
+const SKIPPED: &str = "@skip";
+/// The advice for a node whose skipped entries differ from those of the majority.
+const OTHER_SKIPS: &str = "if `recover --skip` has not run on this node, run it; otherwise replace the node as after a lost disk";
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
 const MISMATCH_LASTS: Duration = Duration::from_secs(5);
 
@@ -114,9 +119,17 @@ struct State {
     /// The boots of peers that have no directory, or run an earlier release.
     boots: KnownBoots,
     /// The last differing setting of each peer.
-    mismatches: BTreeMap<NodeId, (Instant, InvalidConfig)>,
+    mismatches: BTreeMap<NodeId, (Instant, Subject, InvalidConfig)>,
     has_matched: bool,
     survey: Survey,
+}
+
+/// Something in which two nodes can differ.
+#[derive(Clone, Copy)]
+enum Subject {
+    Setting(&'static str),
+    Lineage,
+    Skips,
 }
 
 /// Returns the settings in the form used in a declaration.
@@ -182,10 +195,12 @@ impl Admission {
         let origin = self.disk.as_ref().map(|disk| disk.origin());
         let lineage = origin
             .map(|it| (LINEAGE, it.founded().as_ref().map(Lineage::to_string).unwrap_or_default()));
+        let skipped = self.disk.as_ref().and_then(|disk| Some((SKIPPED, disk.skipped().encode()?)));
         (self.disk.is_some() || !settings.is_empty()).then(|| Declaration {
             settings: settings
                 .iter()
                 .chain(&lineage)
+                .chain(&skipped)
                 .map(|(name, it)| ((*name).to_owned(), it.clone()))
                 .collect(),
             own: self.disk.as_ref().map(|disk| disk.mark()),
@@ -204,6 +219,8 @@ impl Admission {
     ) -> Result<(), ConnectionError> {
         if let Some(theirs) = theirs {
             self.compare_settings(peer, theirs)?;
+            // An empty node must store the skipped entries before it takes a lineage.
+            self.compare_skips(peer, theirs)?;
         }
         // The marks of another lineage would make this node consider its own disk an old copy.
         self.compare_origins(peer, theirs, members)?;
@@ -232,10 +249,31 @@ impl Admission {
         for (name, own) in lock(&self.settings).iter() {
             let Some(value) = theirs.setting(name) else { continue };
             if value != own {
-                return Err(self.mismatch(peer, name, own, &value.replace(char::is_control, "")));
+                let value = value.replace(char::is_control, "");
+                return Err(self.mismatch(peer, Subject::Setting(name), own, &value));
             }
         }
         Ok(())
+    }
+
+    fn compare_skips(&self, peer: NodeId, theirs: &Declaration) -> Result<(), Refused> {
+        let Some(disk) = &self.disk else { return Ok(()) };
+        if disk.origin().contradicts(theirs.origin()) || self.planted.is(Bug::IgnoresSkips) {
+            return Ok(());
+        }
+        let own = disk.skipped();
+        // An empty peer takes the summary of this node, and an earlier release declares none.
+        let theirs = match theirs.is_current() && !theirs.is_undecided() {
+            true => theirs.setting(SKIPPED).and_then(Summary::decode).unwrap_or_default(),
+            false => own,
+        };
+        match disk.agree_on_skipped(theirs) {
+            Ok(true) => Ok(()),
+            Ok(false) => {
+                Err(self.mismatch(peer, Subject::Skips, &own.to_string(), &theirs.to_string()))
+            }
+            Err(error) => Err(Refused::new(Reason::Cluster, error.to_string())),
+        }
     }
 
     /// Returns `true` if `peer` declares another disk than the process that sent `current`, and if no mark would stop it.
@@ -313,7 +351,7 @@ impl Admission {
                 Err(std::io::Error::other("neither node has reached a member yet").into())
             }
             Meeting::Differ => Err(self
-                .mismatch(peer, "lineage", &own.to_string(), &contact.origin.to_string())
+                .mismatch(peer, Subject::Lineage, &own.to_string(), &contact.origin.to_string())
                 .into()),
         }
     }
@@ -337,12 +375,15 @@ impl Admission {
         Ok(disk.origin().founded())
     }
 
-    /// Records that the setting `name` differs on `peer`, and returns the refusal.
-    fn mismatch(&self, peer: NodeId, name: &'static str, own: &str, theirs: &str) -> Refused {
-        let remedy =
-            if name == "lineage" { OTHER_CLUSTER } else { "correct the options of this node" };
+    /// Records that `subject` differs on `peer`, and returns the refusal.
+    fn mismatch(&self, peer: NodeId, subject: Subject, own: &str, theirs: &str) -> Refused {
+        let (name, remedy) = match subject {
+            Subject::Setting(name) => (name, "correct the options of this node"),
+            Subject::Lineage => ("lineage", OTHER_CLUSTER),
+            Subject::Skips => ("recover --skip", OTHER_SKIPS),
+        };
         let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}: {remedy}"));
-        lock(&self.state).mismatches.insert(peer, (platform::now(), mismatch));
+        lock(&self.state).mismatches.insert(peer, (platform::now(), subject, mismatch));
         self.has_differed.store(true, Ordering::Relaxed);
         let here = self.here;
         let detail = format!("the setting `{name}` differs: {here} has {own}; {peer} has {theirs}");
@@ -375,7 +416,7 @@ impl Admission {
 
     /// Returns a mismatch if at least `majority` of the `unconnected` members currently differ from this node.
     ///
-    /// After a peer has matched, only lineages count. Settings may be in the middle of a change, whereas the matching
+    /// After a peer has matched, settings do not count. They may be in the middle of a change, whereas the matching
     /// peer may have taken its lineage from this node.
     pub(crate) fn outvoted(
         &self,
@@ -386,9 +427,9 @@ impl Admission {
         let recent = unconnected
             .iter()
             .filter_map(|peer| state.mismatches.get(peer))
-            .filter(|(_, mismatch)| !state.has_matched || mismatch.field == "lineage")
-            .filter(|(at, _)| platform::since(*at) < MISMATCH_LASTS);
-        let (_, mismatch) = recent.clone().next()?;
+            .filter(|(_, subject, _)| !state.has_matched || !matches!(subject, Subject::Setting(_)))
+            .filter(|(at, ..)| platform::since(*at) < MISMATCH_LASTS);
+        let (.., mismatch) = recent.clone().next()?;
         (recent.count() >= majority).then(|| mismatch.clone())
     }
 }

@@ -10,6 +10,7 @@ use super::data_dir::{self, DataDirError, JOINING_FILE};
 use super::lineage::Lineage;
 use super::marks::{Identity, Mark, Verdict};
 use super::origin::{Origin, OriginFile};
+use super::skips::{Skips, Summary};
 use crate::NodeId;
 use crate::runtime::jitter;
 use crate::runtime::lock;
@@ -25,13 +26,15 @@ const REMEDY: &str = "if other nodes have its data, empty it to replace the node
 
 /// The identity of a running node's disk.
 ///
-/// The connection thread reads and updates the identity in memory. It waits for the disk only to store an origin.
+/// The connection thread reads and updates the identity in memory. It waits for the disk only to store an origin or
+/// [skipped entries](super::skips).
 #[derive(Debug)]
 pub(crate) struct Disk {
     directory: PathBuf,
     state: Mutex<State>,
     /// Held while the origin is replaced.
     deciding: Mutex<()>,
+    skips: Mutex<Skips>,
     /// The number of records that the node has written since it started.
     written: AtomicU64,
     /// The number of those records that only record the start, once the node has booted.
@@ -85,6 +88,7 @@ impl Disk {
             directory: directory.to_owned(),
             state,
             deciding: Mutex::default(),
+            skips: Mutex::new(Skips::read(directory)?),
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
         })
@@ -115,6 +119,26 @@ impl Disk {
         }
         lock(&self.state).origin = next;
         Ok(())
+    }
+
+    pub(crate) fn skipped(&self) -> Summary {
+        lock(&self.skips).summary()
+    }
+
+    /// Returns `true` if this node may exchange entries with a peer that has skipped `theirs`. It has then durably
+    /// skipped the same.
+    pub(crate) fn agree_on_skipped(&self, theirs: Summary) -> Result<bool, DataDirError> {
+        let mut skips = lock(&self.skips);
+        let next = match self.origin() {
+            Origin::Undecided { .. } => Some(Skips::inheriting(theirs)),
+            _ => skips.meet(theirs),
+        };
+        let Some(next) = next else { return Ok(false) };
+        if next != *skips {
+            next.write(&self.directory)?;
+            *skips = next;
+        }
+        Ok(true)
     }
 
     /// Returns the latest mark that peers may store.

@@ -2,28 +2,42 @@
 //!
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
 //! only itself needs no peer. The file `voters` therefore has the ids of the previous start, separated by spaces.
+//!
+//! Earlier releases did not write the file. A [sole voter](SoleVoter) without it therefore waits for former peers.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::data_dir::{self, DataDirError};
-use crate::net::roster::entries::Roster;
+use crate::net::roster::file::RosterFile;
 use crate::{Members, NodeId};
 
 const FILE: &str = "voters";
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 16;
 
-struct Stored(Members);
+/// The contents of the file if the previous voters are unknown, but included other nodes.
+const SEVERAL: &str = "several";
+
+enum Stored {
+    Ids(Members),
+    Several,
+}
 
 impl FromStr for Stored {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if text.trim() == SEVERAL {
+            return Ok(Self::Several);
+        }
         let words = text.trim_start_matches('\u{feff}').split_whitespace();
         let ids =
             words.map(|it| it.parse().map(NodeId::new).map_err(|_| format!("{it:?} is no id")));
-        Members::new(ids.collect::<Result<Vec<_>, _>>()?).map(Self).map_err(|it| it.to_string())
+        Members::new(ids.collect::<Result<Vec<_>, _>>()?)
+            .map(Self::Ids)
+            .map_err(|it| it.to_string())
     }
 }
 
@@ -31,8 +45,7 @@ impl FromStr for Stored {
 pub(crate) struct KnownPeers<'a> {
     /// Whether the node has not been part of a cluster yet.
     pub(crate) is_new: bool,
-    /// The changes of the roster.
-    pub(crate) changes: &'a Roster,
+    pub(crate) roster: &'a RosterFile,
     pub(crate) has_met: &'a dyn Fn(NodeId) -> bool,
 }
 
@@ -40,9 +53,17 @@ impl KnownPeers<'_> {
     /// Returns `true` if a voter was forgotten, or if `next` only adds nodes that have joined. The protocol stores such
     /// changes of its voters itself.
     fn has_changed(&self, previous: &Members, next: &Members) -> bool {
-        previous.iter().any(|it| self.changes.is_forgotten(it))
+        let changes = &self.roster.changes;
+        previous.iter().any(|it| changes.is_forgotten(it))
             || previous.iter().all(|it| next.contains(it))
-                && next.iter().all(|it| previous.contains(it) || self.changes.get(it).is_some())
+                && next.iter().all(|it| previous.contains(it) || changes.get(it).is_some())
+    }
+
+    /// Returns `true` if the stored roster shows that an earlier start listed current nodes besides `voters`.
+    fn lists_other_founders(&self, voters: &Members) -> bool {
+        let RosterFile { configured, changes, .. } = self.roster;
+        configured.nodes().any(|(id, _)| !voters.contains(id) && !changes.is_forgotten(id))
+            && changes.has_changes()
     }
 
     /// Returns `true` if the voters may go from `previous` to `next`.
@@ -57,7 +78,26 @@ impl KnownPeers<'_> {
     }
 }
 
-/// Records `voters` for the next start.
+/// A node with data that lists only itself, and has no record of its previous voters.
+#[derive(Debug)]
+pub(crate) struct SoleVoter {
+    directory: PathBuf,
+    voters: Members,
+}
+
+impl SoleVoter {
+    /// Records the voters, unless there are `callers` that regard the node as their peer.
+    pub(crate) fn finish(self, callers: &BTreeSet<NodeId>) -> Result<(), DataDirError> {
+        if callers.is_empty() {
+            return store(&self.directory, &self.voters);
+        }
+        // The refusal must last, or the service manager would start this node during the next partition.
+        data_dir::replace(&self.directory, FILE, SEVERAL)?;
+        Err(refusal(&self.directory, &Stored::Several, &self.voters))
+    }
+}
+
+/// Records `voters` for the next start, or returns the check that must precede this.
 ///
 /// # Errors
 /// Fails without effect if they and the previous voters could each elect a leader.
@@ -65,26 +105,46 @@ pub(crate) fn replace(
     directory: &Path,
     voters: &Members,
     known: &KnownPeers<'_>,
-) -> Result<(), DataDirError> {
-    match data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored(previous)) if previous == *voters || known.has_changed(&previous, voters) => {
-            Ok(())
+) -> Result<Option<SoleVoter>, DataDirError> {
+    let is_sole = voters.count() == 1 && !known.is_new;
+    match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
+        Some(Stored::Ids(previous))
+            if previous == voters || known.has_changed(previous, voters) =>
+        {
+            Ok(None)
         }
-        Some(Stored(previous)) if !known.permits(&previous, voters) => {
-            let found = format!("a cluster with the voters {:?}", previous.as_slice());
-            let expected = format!(
-                "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
-                 and change the voters with `members`. To accept repeated epochs instead, stop all nodes, and delete {}",
-                voters.as_slice(),
-                directory.join(FILE).display()
-            );
-            Err(DataDirError::Foreign { path: directory.to_owned(), found, expected })
+        Some(stored @ Stored::Ids(previous)) if !known.permits(previous, voters) => {
+            Err(refusal(directory, stored, voters))
         }
-        _ => {
-            let ids = Vec::from_iter(voters.iter().map(|it| it.get().to_string()));
-            data_dir::replace(directory, FILE, &(ids.join(" ") + "\n"))
+        Some(stored @ Stored::Several) if is_sole => Err(refusal(directory, stored, voters)),
+        None if is_sole && known.lists_other_founders(voters) => {
+            Err(refusal(directory, &Stored::Several, voters))
         }
+        None if is_sole && !known.roster.changes.has_changes() => {
+            Ok(Some(SoleVoter { directory: directory.to_owned(), voters: voters.clone() }))
+        }
+        _ => store(directory, voters).map(|()| None),
     }
+}
+
+fn store(directory: &Path, voters: &Members) -> Result<(), DataDirError> {
+    let ids = Vec::from_iter(voters.iter().map(|it| it.get().to_string()));
+    data_dir::replace(directory, FILE, &(ids.join(" ") + "\n"))
+}
+
+fn refusal(directory: &Path, previous: &Stored, voters: &Members) -> DataDirError {
+    let found = match previous {
+        Stored::Ids(ids) => format!("a cluster with the voters {:?}", ids.as_slice()),
+        Stored::Several => "a cluster with further voters".to_owned(),
+    };
+    let expected = format!(
+        "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
+         and change the voters with `members`. To accept repeated epochs instead, stop all nodes, and delete {}{}",
+        voters.as_slice(),
+        directory.join(FILE).display(),
+        if voters.count() == 1 { " and any file `roster` beside it" } else { "" }
+    );
+    DataDirError::Foreign { path: directory.to_owned(), found, expected }
 }
 
 #[cfg(test)]
@@ -97,16 +157,25 @@ mod tests {
     }
 
     /// `met` has the ids of the known peers. `change` is a changed id, which is negative if it was forgotten.
-    fn start(directory: &Path, ids: &str, met: &str, change: i32) -> Result<(), DataDirError> {
-        let mut changes = Roster::default();
+    fn start(
+        directory: &Path,
+        ids: &str,
+        met: &str,
+        change: i32,
+    ) -> Result<Option<SoleVoter>, DataDirError> {
+        let mut roster = RosterFile::default();
         if change != 0 {
-            changes.change(NodeId::new(change.unsigned_abs()), "db:1".parse().unwrap(), change < 0);
+            roster.changes.change(
+                NodeId::new(change.unsigned_abs()),
+                "db:1".parse().unwrap(),
+                change < 0,
+            );
         }
         let has_met = &|id: NodeId| met.contains(&id.get().to_string());
         replace(
             directory,
             &members(ids),
-            &KnownPeers { is_new: met == "new", changes: &changes, has_met },
+            &KnownPeers { is_new: met == "new", roster: &roster, has_met },
         )
     }
 
@@ -131,13 +200,28 @@ mod tests {
         ] {
             let directory = tempfile::tempdir().unwrap();
             let start = |ids| start(directory.path(), ids, met, change);
-            start(previous).unwrap();
+            if let Some(sole) = start(previous).unwrap() {
+                sole.finish(&BTreeSet::new()).unwrap();
+            }
             for _ in 0..2 {
                 assert_eq!(start(next).is_ok(), is_accepted, "from {previous} to {next}");
             }
             assert!(change == 0 || start(previous).is_ok(), "back from {next} to {previous}");
             std::fs::remove_file(directory.path().join(FILE)).unwrap();
             start(next).unwrap();
+        }
+    }
+
+    #[test]
+    fn sole_voter_without_the_file_is_refused_for_good_if_a_peer_connects() {
+        for callers in [BTreeSet::new(), [NodeId::new(2)].into()] {
+            let directory = tempfile::tempdir().unwrap();
+            let start = |ids| start(directory.path(), ids, "23", 0);
+            assert!(start("1").unwrap().is_some());
+            let sole = start("1").unwrap().expect("an interrupted check is repeated");
+            assert_eq!(sole.finish(&callers).is_ok(), callers.is_empty());
+            assert_eq!(start("1").ok().map(|it| it.is_none()), callers.is_empty().then_some(true));
+            assert!(start("123").unwrap().is_none());
         }
     }
 

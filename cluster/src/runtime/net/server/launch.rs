@@ -84,11 +84,10 @@ impl Launch {
     }
 
     pub(crate) fn start(mut self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
-        let (rivals, founding) = (self.startup.rivals.take(), self.startup.founding.take());
+        let checks = std::mem::take(&mut self.startup.caller_checks);
         let recovery = self.startup.recovery.clone();
         let survivors = recovery.as_ref().map(|it| it.survivors()).unwrap_or_default();
-        let unlisted = (rivals.is_some() || founding.is_some())
-            .then(|| Arc::new(UnlistedPeers::new(survivors)));
+        let unlisted = (!checks.is_empty()).then(|| Arc::new(UnlistedPeers::new(survivors)));
         // The node must not serve while it may be a second cluster, or may overwrite a longer log.
         let pauses = unlisted.is_some() || recovery.is_some();
         if pauses {
@@ -98,8 +97,7 @@ impl Launch {
             self.start_threads(workers, unlisted.clone()).map_err(StartError::system(ATTEMPT))?;
         if let Some(unlisted) = unlisted {
             let nodes = unlisted.collect(&running.state.net.limits);
-            rivals.map(|it| it.finish(&nodes)).transpose()?;
-            founding.map(|it| it.finish(&nodes)).transpose()?;
+            checks.into_iter().try_for_each(|check| check(&nodes))?;
             unlisted.close();
         }
         if let Some((ticker, recovery)) = running.ticker.as_ref().zip(recovery) {

@@ -16,6 +16,7 @@ use super::promotion;
 use super::recovery::Recovery;
 use super::rivals::Rivals;
 use super::roles::Roles;
+use super::unlisted::CallerCheck;
 use crate::net::address::{self, Address, Resolve};
 use crate::net::client::roster_client::RosterClient;
 use crate::net::error::StartError;
@@ -24,7 +25,7 @@ use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
-use crate::net::identity::{lineage, voters};
+use crate::net::identity::{lineage, skips, voters};
 use crate::net::limits::Limits;
 use crate::net::logging;
 use crate::net::mutants::{Bug, Planted};
@@ -73,9 +74,8 @@ pub(crate) struct Startup {
     pub(crate) file: RosterFile,
     pub(crate) listener: (Listener, SocketAddr),
     pub(crate) claim: Claim,
-    pub(crate) rivals: Option<Rivals>,
+    pub(crate) caller_checks: Vec<CallerCheck>,
     pub(crate) recovery: Option<Arc<Recovery>>,
-    pub(crate) founding: Option<Founding>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
 }
@@ -141,6 +141,7 @@ impl Setup {
         self.validate(&*protocol)?;
         self.check_not_journal()?;
         self.directory.as_deref().map(lineage::check_finished).transpose()?;
+        self.directory.as_deref().map(skips::check_finished).transpose()?;
         self.directory.as_deref().map(Founding::check_not_refused).transpose()?;
         let (mut file, joining) = self.load_roster(&*protocol, &given)?;
         let (listed, mut members) = self.validate_roster(&*protocol, &file.roster())?;
@@ -173,33 +174,38 @@ impl Setup {
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
+        let mut caller_checks = Vec::<CallerCheck>::new();
         if let Some((data_dir, disk)) = &claim.directory
             && let Some(configured) = protocol.configured_voters(&members)
             && !self.planted.is(Bug::TrustsShortLists)
         {
             let known = voters::KnownPeers {
                 is_new: claim.is_empty || self.is_undecided()?,
-                changes: &file.changes,
+                roster: &file,
                 has_met: &|id| !disk.marks_of(id).is_empty(),
             };
-            voters::replace(data_dir.path(), &configured, &known)?;
+            if let Some(sole) = voters::replace(data_dir.path(), &configured, &known)? {
+                caller_checks.push(Box::new(|callers| Ok(sole.finish(callers)?)));
+            }
         }
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);
-        let rivals = match directory.filter(|_| !self.planted.is(Bug::IgnoresRivals)) {
-            Some(directory) => {
+        let unless = |bug| directory.filter(|_| !self.planted.is(bug));
+        if let Some(directory) = unless(Bug::IgnoresRivals)
+            && let Some(rivals) =
                 Rivals::begin(directory, self.here, file.roster(), self.planted, client)?
-            }
-            None => None,
-        };
-        let recovery = match directory.filter(|_| !self.planted.is(Bug::FollowsAnySurvivor)) {
+        {
+            caller_checks.push(Box::new(|callers| rivals.finish(callers)));
+        }
+        let recovery = match unless(Bug::FollowsAnySurvivor) {
             Some(directory) => Recovery::load(directory, client)?.map(Arc::new),
             None => None,
         };
-        let founding = match directory.filter(|_| !self.planted.is(Bug::FoundsAlone)) {
-            Some(directory) => Founding::begin(directory, is_alone, claim.is_empty)?,
-            None => None,
-        };
+        if let Some(directory) = unless(Bug::FoundsAlone)
+            && let Some(founding) = Founding::begin(directory, is_alone, claim.is_empty)?
+        {
+            caller_checks.push(Box::new(|callers| Ok(founding.finish(callers)?)));
+        }
         self.settings = protocol.settings(&members).and(self.settings);
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !file.changes.has_changes();
@@ -211,9 +217,8 @@ impl Setup {
             file,
             listener,
             claim,
-            rivals,
+            caller_checks,
             recovery,
-            founding,
             declared,
         })
     }

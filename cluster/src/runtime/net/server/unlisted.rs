@@ -5,11 +5,15 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::NodeId;
+use crate::net::error::StartError;
 use crate::net::limits::Limits;
 use crate::runtime::lock;
 
 /// The longest delay of a start, whatever the backoff of reconnects.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A check that receives the unlisted callers, and may refuse the start.
+pub(crate) type CallerCheck = Box<dyn FnOnce(&BTreeSet<NodeId>) -> Result<(), StartError> + Send>;
 
 pub(crate) struct UnlistedPeers {
     /// The nodes that are expected although they may be unlisted.
