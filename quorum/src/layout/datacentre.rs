@@ -128,7 +128,11 @@ pub(crate) fn check(datacentres: &[Datacentre], members: &Members) -> Result<(),
         let count = datacentres.iter().flat_map(Datacentre::nodes).filter(|&it| it == node).count();
         if count != 1 {
             let expected = "each node in one datacentre, once";
-            return invalid(format!("{node} {count} times"), expected);
+            let found = match count {
+                0 => format!("a list without {node}"),
+                _ => format!("a list with {node} {count} times"),
+            };
+            return invalid(found, expected);
         }
     }
     Ok(())

@@ -14,6 +14,8 @@ use crate::program::client_commands::{self, Undecided};
 
 /// The interval between progress reports during a layout change.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which the command looks for nodes that may hold up a layout change.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The time that the command waits for the other nodes to confirm a layout.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -123,9 +125,14 @@ fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Re
         Err(error) => return Err(error.into()),
     };
     let has_begun = status.is_changing && leads_to(&status, holders);
+    let mut checked = platform::now();
     while status.is_changing && leads_to(&status, holders) {
         let waits_for: Vec<_> = status.waits_for.iter().map(ToString::to_string).collect();
         complain!("data is moving to {}", waits_for.join(", "));
+        if platform::since(checked) > CHECK_EVERY {
+            report_silent_nodes(cluster);
+            checked = platform::now();
+        }
         platform::thread::sleep(TOLD_EVERY);
         status = store.layout().wait().context(Undecided)?;
     }
@@ -135,6 +142,15 @@ fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Re
         _ if !status.is_changing && leads_to(&status, holders) => Ok(()),
         Some(error) if !has_begun => Err(error).context(Undecided),
         Some(_) | None => anyhow::bail!("the change was aborted"),
+    }
+}
+
+fn report_silent_nodes(cluster: &ClusterArgs) {
+    let replies = ask_each(cluster, None, &Request::layout(None), CONFIRM_TIMEOUT);
+    for (node, _) in replies.iter().flatten().filter(|it| it.1.is_err()) {
+        complain!(
+            "{node} does not reply, and the change may need it: start or replace it, or use `layout --abort`"
+        );
     }
 }
 

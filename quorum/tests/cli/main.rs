@@ -241,6 +241,8 @@ fn backup_restores_into_another_store() {
 
     let (code, said) = dev.said("restore", &["--keyspace", "register", file]);
     assert!(code != Some(0) && said.contains("cart has 2 siblings"), "{said}");
+    let (code, said) = dev.said("restore", &["--keyspace", "siblings", file]);
+    assert!(code == Some(1) && said.contains("several keyspaces have the key cart"), "{said}");
 
     let whole = std::fs::read(file).expect("the file exists");
     for (bytes, expected) in [(40, "not a valid backup: at byte"), (0, "at byte 0")] {

@@ -126,7 +126,7 @@ fn invalid_datacentres_are_rejected_with_the_reason() {
         Datacentre::new(name, nodes.iter().copied().map(n)).with_replication(1)
     };
     for (datacentres, expected) in [
-        (vec![of("a", &[1, 2]), of("b", &[3])], "n4 0 times, expected each node in one datacentre"),
+        (vec![of("a", &[1, 2]), of("b", &[3])], "without n4, expected each node in one datacentre"),
         (vec![of("a", &[1, 2, 3]), of("b", &[3, 4])], "n3 2 times"),
         (vec![of("a", &[1, 2]), of("a", &[3, 4])], "\"a\", expected a unique"),
         (vec![of("a", &[1, 2]), of("b", &[3, 4, 5])], "n5 in b, expected nodes of the cluster"),

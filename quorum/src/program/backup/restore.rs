@@ -1,5 +1,6 @@
 //! The commands that read a backup: `verify` and `restore`.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use cluster::InvalidConfig;
 use cluster::cli::{ClusterArgs, complain, say};
 use platform::fs::{self, File, Mode};
 use quorum::{Error, Key, Keyspace, Request, Store, StoreError};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::format::{Item, Lasting, Reader};
 use super::{again, keys_in_flight};
@@ -33,7 +35,7 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let keys = match open(&self.file)? {
+        let Contents { keys, .. } = match open(&self.file)? {
             Some(file) => verify(file, &self.file, None)?,
             None => verify(io::stdin(), &self.file, None)?,
         };
@@ -44,7 +46,7 @@ impl Verify {
 /// Restore a backup, overwriting the current values of the keys that it contains.
 ///
 /// The whole backup is verified before the first write. Keys that have expired since the backup was taken are skipped.
-/// It is safe to run the command again.
+/// It is safe to run the command again, until clients write to those keys.
 #[derive(clap::Args)]
 #[command(mut_arg("keyspace", |arg| arg.help("Restore all keys into this keyspace instead of their original keyspaces")))]
 pub(crate) struct Restore {
@@ -78,7 +80,12 @@ impl Restore {
             Some(pipe) => spool(pipe, path)?,
             None => spool(io::stdin(), path)?,
         };
-        let total = verify(&mut file, path, self.into.named())?;
+        let Contents { keys: total, has_several_keyspaces } =
+            verify(&mut file, path, self.into.named())?;
+        if has_several_keyspaces && self.into.named().is_some() {
+            file.rewind()?;
+            check_distinct_names(&mut file)?;
+        }
         if self.skip > total {
             let expected = format!("at most {total}, the number of keys in the backup");
             return Err(InvalidConfig::new("skip", self.skip, expected).into());
@@ -195,10 +202,18 @@ fn spool(mut input: impl io::Read, path: &Path) -> anyhow::Result<File> {
     copied.with_context(|| format!("cannot copy {} to {}", path.display(), directory.display()))
 }
 
-/// Reads the whole backup and checks that each key can be stored in its target keyspace. Returns the number of keys.
-fn verify(input: impl io::Read, path: &Path, into: Option<Keyspace>) -> anyhow::Result<u64> {
+/// The summary of a valid backup.
+struct Contents {
+    keys: u64,
+    has_several_keyspaces: bool,
+}
+
+/// Reads the whole backup and checks that each key can be stored in its target keyspace.
+fn verify(input: impl io::Read, path: &Path, into: Option<Keyspace>) -> anyhow::Result<Contents> {
     let (mut backup, path) = (Reader::new(BufReader::new(input)), path.display());
+    let (mut first, mut has_several_keyspaces) = (None, false);
     while let Some(item) = backup.next().with_context(|| format!("{path} is not a valid backup"))? {
+        has_several_keyspaces |= *first.get_or_insert(item.keyspace) != item.keyspace;
         target(item, into)?;
     }
     if !backup.has_checksum {
@@ -207,7 +222,20 @@ fn verify(input: impl io::Read, path: &Path, into: Option<Keyspace>) -> anyhow::
              value cannot be detected"
         );
     }
-    Ok(backup.keys)
+    Ok(Contents { keys: backup.keys, has_several_keyspaces })
+}
+
+/// Checks that no key would overwrite another one in a common keyspace.
+fn check_distinct_names(input: impl io::Read) -> anyhow::Result<()> {
+    let (mut backup, mut seen) = (Reader::new(BufReader::new(input)), BTreeSet::new());
+    while let Some(Item { name, .. }) = backup.next()? {
+        ensure!(
+            seen.insert(xxh3_128(&name)),
+            "several keyspaces have the key {}: omit --keyspace, or back up a single keyspace",
+            named(name)
+        );
+    }
+    Ok(())
 }
 
 /// Returns the key that `item` is restored to, and its values.
