@@ -142,7 +142,8 @@ impl<S: StateMachine> Config<S> {
     ///
     /// **Do not start an initial voter on an empty disk if it is the only initial voter, or if all other initial voters
     /// have lost their disks.** No remaining node would recognize it, so it would bootstrap a separate cluster. When
-    /// you replace initial voters permanently, give the new machines different ids.
+    /// you replace initial voters permanently, give the new machines different ids. The server of a single group
+    /// [prevents this mistake](cluster::Node::founders) if it reaches a member with a log.
     #[must_use]
     pub fn with_voters(mut self, voters: impl IntoIterator<Item = NodeId>) -> Self {
         self.voters = Some(voters.into_iter().collect());

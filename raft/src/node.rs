@@ -122,6 +122,11 @@ impl<S: StateMachine> Node for Raft<S> {
         config.check_values()
     }
 
+    /// With trusted disks, an initial voter may start after the first election.
+    fn founders(config: &Config<S>) -> Option<Members> {
+        Members::new(config.voters.clone().filter(|_| !config.trusts_disks)?).ok()
+    }
+
     fn joining(config: Config<S>) -> Config<S> {
         Config { joins: true, ..config }
     }

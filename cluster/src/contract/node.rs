@@ -110,6 +110,14 @@ pub trait Node: Sized + Send + 'static {
         None
     }
 
+    /// Returns the nodes that found a cluster among themselves, without consulting the other members. The default is `None`.
+    ///
+    /// Before a server boots one of them in an empty directory, it asks the other members for the gauge [`LAST_INDEX`].
+    /// If one has a log, this and all later boots use the [`joining`](Node::joining) configuration.
+    fn founders(_config: &Self::Config) -> Option<Members> {
+        None
+    }
+
     /// Creates the node from the records on its disk, either at the first start or after a crash.
     ///
     /// # Errors

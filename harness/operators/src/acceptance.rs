@@ -29,6 +29,7 @@ use platform::thread::sleep;
 
 use crate::clients::Application;
 use crate::failure::Failure;
+use crate::plan::Rarity;
 use crate::program::Program;
 use crate::site::{GLANCE, HostId, Id, Site, option};
 use crate::telemetry::Metrics;
@@ -93,7 +94,7 @@ fn is_regular(site: &Site) -> bool {
 /// Runs a few random tests. The cluster must be at rest before and after them.
 pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng) -> Result<(), Failure> {
     // Most tests stop a node, which a store with W = 1 needs for each read.
-    if !is_regular(site) || site.writes_once {
+    if !is_regular(site) || site.rarity == Some(Rarity::SingleCopy) {
         return Ok(());
     }
     site.note("# acceptance tests");

@@ -18,6 +18,7 @@ use platform::thread::sleep;
 pub(crate) use self::connection::Connection;
 pub(crate) use self::locks::TTL;
 pub(crate) use self::url::{connect as connect_by_url, url};
+use crate::plan::Rarity;
 use crate::program::Program;
 use crate::site::{SECOND, Site};
 
@@ -38,7 +39,7 @@ impl Clients {
         let further: &[_] = match site.program {
             Program::Raft if has_redis => &["redis", "counter"],
             // Their reads of a majority could miss a write.
-            Program::Quorum if site.writes_once => &[],
+            Program::Quorum if site.rarity == Some(Rarity::SingleCopy) => &[],
             Program::Quorum if has_redis => &["redis"],
             Program::Quorum => &["keyspaces"],
             _ => &[],

@@ -70,14 +70,22 @@ pub(crate) struct Step {
     pub(crate) seed: u64,
 }
 
+/// A configuration that survives only some plans.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rarity {
+    /// `quorum` has W = 1, so no disk may be lost.
+    SingleCopy,
+    /// `raft` has one initial voter. If that node starts empty, no fault may hide the other nodes from it.
+    SoleFounder,
+}
+
 /// The input of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub(crate) program: Program,
     pub(crate) seed: u64,
     pub(crate) steps: Vec<Step>,
-    /// Whether `quorum` acknowledges a write with a single copy. Such a plan loses no disk.
-    pub(crate) writes_once: bool,
+    pub(crate) rarity: Option<Rarity>,
     pub(crate) bug: Option<Bug>,
 }
 
@@ -86,9 +94,12 @@ impl Plan {
     pub fn draw(program: Program, seed: u64) -> Self {
         let mut rng = Rng::from_seed(seed).fork(program as u64);
         let steps = Vec::from_iter((0..rng.within(2..=4)).map(|_| Step::draw(program, &mut rng)));
-        let writes_once =
-            program == Program::Quorum && steps.iter().all(Step::keeps_disks) && rng.below(3) == 0;
-        Self { program, seed, steps, writes_once, bug: None }
+        let rarity = match program {
+            Program::Quorum if steps.iter().all(Step::keeps_disks) => Some(Rarity::SingleCopy),
+            Program::Raft if steps.iter().all(|it| !it.has_faults) => Some(Rarity::SoleFounder),
+            _ => None,
+        };
+        Self { program, seed, steps, rarity: rarity.filter(|_| rng.below(3) == 0), bug: None }
     }
 
     /// Plants `bug` in all processes.
@@ -125,7 +136,7 @@ impl fmt::Display for Plan {
             format!("{:?}{mistake}", step.procedure)
         };
         f.write_str(&Vec::from_iter(self.steps.iter().map(describe)).join(", "))?;
-        f.write_str(if self.writes_once { " with W=1" } else { "" })
+        self.rarity.iter().try_for_each(|it| write!(f, " with {it:?}"))
     }
 }
 

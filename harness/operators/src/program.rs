@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use cluster::Rng;
 
+use crate::plan::Rarity;
 use crate::{datacentres, tables};
 
 pub(crate) const REDIS_PORT: u16 = 6379;
@@ -52,7 +53,7 @@ impl Program {
     }
 
     /// Draws the other options of `run` that are the same on all nodes. Long timeouts mean few heartbeats to simulate.
-    pub(crate) fn draw_options(self, writes_once: bool, rng: &mut Rng) -> String {
+    pub(crate) fn draw_options(self, rarity: Option<Rarity>, rng: &mut Rng) -> String {
         let mut optional = |option| if rng.below(3) == 0 { option } else { "" };
         match self {
             Self::Bully => format!(
@@ -72,7 +73,7 @@ impl Program {
                 optional("--disk-storage 16"),
                 optional("--hint-window 2s"),
                 match rng.index(4) {
-                    _ if writes_once => "--read-quorum 3 --write-quorum 1",
+                    _ if rarity == Some(Rarity::SingleCopy) => "--read-quorum 3 --write-quorum 1",
                     0 | 1 => "",
                     2 => "--replication 5 --read-quorum 3 --write-quorum 3",
                     _ => datacentres::OPTIONS,

@@ -11,7 +11,7 @@ use machines::{Exit, Machine, Process, Tree, World};
 use platform::sync::lock;
 
 use crate::ledger::Ledger;
-use crate::plan::Plan;
+use crate::plan::{Plan, Rarity};
 use crate::program::Program;
 use crate::telemetry::{Metrics, Recorders};
 use crate::{certificates, datacentres};
@@ -69,6 +69,8 @@ pub(crate) struct State {
     /// The cluster that the operator wants.
     pub(crate) members: BTreeMap<Id, HostId>,
     pub(crate) last_id: Id,
+    /// The only initial voter, unless all nodes have founded the cluster.
+    pub(crate) founder: Option<Id>,
     /// Whether nodes 1 and 3 share a zone, and likewise nodes 2 and 4.
     pub(crate) has_rack: bool,
     /// The addresses that a command or a node itself has given for each node.
@@ -94,8 +96,7 @@ pub(crate) struct Site {
     /// Whether each start of a node finds another wall clock. Sites whose keys expire have correct clocks.
     has_wrong_clocks: bool,
     pub(crate) has_tls: bool,
-    /// Whether `quorum` has W = 1.
-    pub(crate) writes_once: bool,
+    pub(crate) rarity: Option<Rarity>,
     /// Whether the applications of `dlock` use `dlock::connect` instead of `Locks`.
     pub(crate) uses_url: bool,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
@@ -117,8 +118,8 @@ impl Outcome {
 
 impl Site {
     pub(crate) fn new(world: &World, plan: &Plan, rng: &mut Rng) -> Self {
-        let Plan { program, writes_once, .. } = *plan;
-        let (options, uses_names) = (program.draw_options(writes_once, rng), rng.below(4) == 0);
+        let Plan { program, rarity, .. } = *plan;
+        let (options, uses_names) = (program.draw_options(rarity, rng), rng.below(4) == 0);
         let (redis, has_tls) = (program.draw_redis_options(rng), rng.below(8) == 0);
         let options =
             format!("{options}{redis} {}", if has_tls { certificates::ROLES } else { "" });
@@ -130,7 +131,7 @@ impl Site {
             has_wrong_clocks: program != Program::Quorum && redis.is_empty() && rng.below(3) == 0,
             has_priorities: program == Program::Bully && rng.below(3) == 0,
             has_tls,
-            writes_once,
+            rarity,
             uses_url: program == Program::Dlock && rng.clone().fork(0).below(3) == 0,
             ledger: Arc::default(),
             recorders: Recorders::default(),
@@ -188,7 +189,7 @@ impl Site {
         self.options.contains(datacentres::OPTIONS)
     }
 
-    /// Returns the arguments of `run` that give the node `id` and `others` their datacentres or priorities, if any.
+    /// Returns the arguments of `run` that give the node `id` and `others` their datacentres, priorities or votes, if any.
     fn per_node_options(&self, id: Id, others: impl Iterator<Item = Id>) -> String {
         let ids = Vec::from_iter(BTreeSet::from_iter(others.chain([id])));
         match self.program {
@@ -196,6 +197,10 @@ impl Site {
                 datacentres::arguments(&ids, self.state().has_rack)
             }
             Program::Bully if self.has_priorities => format!(" --priorities {}=200", ids[0]),
+            Program::Raft => {
+                let founder = self.state().founder.filter(|it| ids.contains(it));
+                founder.map(|it| format!(" --voters {it}")).unwrap_or_default()
+            }
             _ => String::new(),
         }
     }

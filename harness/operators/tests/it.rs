@@ -199,3 +199,8 @@ fn operator_finds_a_member_that_elects_itself_alone() {
 fn operator_finds_an_entry_that_only_some_nodes_have_skipped() {
     hunt(Program::Raft, Bug::IgnoresSkips, "Excise+Skip");
 }
+
+#[test]
+fn operator_finds_an_empty_initial_voter_that_founds_again() {
+    hunt(Program::Raft, Bug::ConsultsOnlyFounders, "SoleFounder");
+}

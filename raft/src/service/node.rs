@@ -205,6 +205,10 @@ impl<S: StateMachine> Node for Service<S> {
         Raft::validate_changed(config, members)
     }
 
+    fn founders(config: &Config<S>) -> Option<Members> {
+        Raft::founders(config)
+    }
+
     fn joining(config: Config<S>) -> Config<S> {
         Raft::joining(config)
     }

@@ -49,6 +49,8 @@ pub enum Bug {
     TrustsShortLists,
     /// Nodes accept each other although only one of them has skipped an entry.
     IgnoresSkips,
+    /// Empty initial voters found a cluster although another listed node has a log.
+    ConsultsOnlyFounders,
 }
 
 #[cfg(feature = "mutants")]
@@ -75,6 +77,7 @@ impl Bug {
         Self::MissesUnknownRivals,
         Self::TrustsShortLists,
         Self::IgnoresSkips,
+        Self::ConsultsOnlyFounders,
     ];
 }
 

@@ -6,6 +6,7 @@
 pub(crate) mod acceptor;
 pub(crate) mod awaitable;
 pub(crate) mod builder;
+pub(crate) mod founders;
 pub(crate) mod founding;
 pub(crate) mod handle;
 pub(crate) mod handler;

@@ -189,8 +189,17 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
     }
     let (site, (id, host)) = (operator.site.clone(), new_member(operator));
     if operator.slips(Mistake::ListFirst, "the new node first starts with a longer list") {
-        site.start(host, &site.listing_line(id));
+        let is_own_voter = site.program == Program::Raft && operator.coin();
+        let line = match is_own_voter {
+            true => format!("{} --voters {id}", listing(id, site.wanted_roster())),
+            false => site.listing_line(id),
+        };
+        site.start(host, &line);
         sleep(operator.rng.span(Duration::ZERO..=ALERT));
+        if site.metric(host, "cluster_leader") == Some(1) {
+            site.ledger()
+                .fail("a second cluster serves", format!("db-{host} leads before it is added"));
+        }
         operator.start(host, &site.joining_line(id, host));
         let is_member = operator.await_ready(host).is_ok()
             && (site.program == Program::Quorum

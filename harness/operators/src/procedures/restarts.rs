@@ -6,6 +6,7 @@ use platform::thread::sleep;
 use super::machines::pick_member;
 use crate::clients::{self, Clients, TTL};
 use crate::operator::{Operator, Stalled};
+use crate::plan::Rarity;
 use crate::program::Program;
 use crate::site::{DATA, SECOND};
 
@@ -16,9 +17,14 @@ pub(crate) fn found(operator: &mut Operator) -> Result<(), Stalled> {
     let site = operator.site.clone();
     let mut members = Vec::from_iter(site.members());
     operator.rng.shuffle(&mut members);
+    let founder = (site.rarity == Some(Rarity::SoleFounder)).then(|| pick_member(operator).0);
+    site.state().founder = founder;
     for &(id, host) in &members {
         operator.start(host, &site.listing_line(id));
         sleep(operator.rng.span(SECOND / 1000..=SECOND / 2));
+    }
+    if founder.is_some() {
+        operator.command(0, &format!("members voters {}", site.member_ids()))?;
     }
     members.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
 }

@@ -214,7 +214,8 @@ impl<N: NetNode> Builder<N> {
     ///
     /// A node that lists only itself blocks for up to a second in an empty directory. The start fails if a running cluster
     /// with the same name contacts the node as its member in that time. The first start after
-    /// [`forget_lost`](crate::net::forget_lost) blocks in the same way, and fails if the lost nodes still serve.
+    /// [`forget_lost`](crate::net::forget_lost) blocks in the same way, and fails if the lost nodes still serve. An empty
+    /// [founder](crate::Node::founders) also waits for the other listed nodes, for about a second if they are not running.
     ///
     /// # Errors
     /// Returns a [`StartError`] that names the invalid setting or the failed operation. Nothing is left running.
@@ -225,6 +226,7 @@ impl<N: NetNode> Builder<N> {
         }
         let config = if setup.is_newcomer()? { N::joining(config) } else { config };
         let startup = setup.prepare(Box::new(Configured::<N>(config.clone())))?;
+        let config = if startup.is_late { N::joining(config) } else { config };
 
         let (here, start) = (startup.setup.here, platform::now());
         let (sender, inbox) = unbounded();

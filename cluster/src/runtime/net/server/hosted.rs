@@ -21,6 +21,7 @@ pub(crate) trait Protocol: Send {
     fn message_max(&self) -> usize;
     fn settings(&self, members: &Members) -> Settings;
     fn configured_voters(&self, members: &Members) -> Option<Members>;
+    fn founders(&self) -> Option<Members>;
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig>;
     fn validate_changed(&self, members: &Members) -> Result<(), InvalidConfig>;
 }
@@ -50,6 +51,10 @@ impl<N: Node> Protocol for Configured<N> {
 
     fn configured_voters(&self, members: &Members) -> Option<Members> {
         N::configured_voters(&self.0, members)
+    }
+
+    fn founders(&self) -> Option<Members> {
+        N::founders(&self.0)
     }
 
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use platform::net::Listener;
 use wal::Wal;
 
+use super::founders;
 use super::founding::Founding;
 use super::hosted::Protocol;
 use super::promotion;
@@ -25,6 +26,7 @@ use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
+use crate::net::identity::origin::Origin;
 use crate::net::identity::{lineage, skips, voters};
 use crate::net::limits::Limits;
 use crate::net::logging;
@@ -74,6 +76,8 @@ pub(crate) struct Startup {
     pub(crate) file: RosterFile,
     pub(crate) listener: (Listener, SocketAddr),
     pub(crate) claim: Claim,
+    /// Whether the node is configured to found a cluster that exists already.
+    pub(crate) is_late: bool,
     pub(crate) caller_checks: Vec<CallerCheck>,
     pub(crate) recovery: Option<Arc<Recovery>>,
     /// The settings that the first handshakes declare.
@@ -206,9 +210,10 @@ impl Setup {
         {
             caller_checks.push(Box::new(|callers| Ok(founding.finish(callers)?)));
         }
+        let is_late = self.is_late_founder(&*protocol, &file.roster(), &claim)?;
         self.settings = protocol.settings(&members).and(self.settings);
         // Only a founded cluster changes its roster.
-        let may_found = claim.is_empty && !file.changes.has_changes();
+        let may_found = claim.is_empty && !is_late && !file.changes.has_changes();
         let declared = admission::declared(&self.settings, may_found)?;
         Ok(Startup {
             setup: self,
@@ -217,6 +222,7 @@ impl Setup {
             file,
             listener,
             claim,
+            is_late,
             caller_checks,
             recovery,
             declared,
@@ -255,6 +261,36 @@ impl Setup {
         let roster =
             cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Returns `true` if the node is one of the [`founders`], and has found that the cluster exists already.
+    fn is_late_founder(
+        &self,
+        protocol: &dyn Protocol,
+        roster: &Roster,
+        claim: &Claim,
+    ) -> Result<bool, StartError> {
+        let ids = protocol
+            .founders()
+            .filter(|it| it.contains(self.here) && !self.planted.is(Bug::ConsultsOnlyFounders));
+        let (Some(ids), Some((data_dir, disk))) = (ids, &claim.directory) else { return Ok(false) };
+        let others = Vec::from_iter(roster.nodes().filter(|it| !ids.contains(it.0)).map(|it| it.1));
+        let directory = data_dir.path();
+        if (claim.is_empty || self.is_undecided()?) && !others.is_empty() {
+            founders::consult(
+                directory,
+                self.here,
+                &others,
+                &self.net(protocol.pattern(), Initiator::Client),
+            )?;
+            if ids.count() == 1 && !founders::is_late(directory) {
+                // The node will elect itself, so it must not pass for a replacement if an earlier cluster appears.
+                disk.decide(|it| {
+                    (it == Origin::Undecided { is_joining: false }).then_some(Origin::Unnamed)
+                })?;
+            }
+        }
+        Ok(founders::is_late(directory))
     }
 
     /// Checks that the directory is not itself a journal, which would refuse to open with this server's files in it.
