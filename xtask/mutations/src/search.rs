@@ -35,6 +35,8 @@ struct Progress {
     caught_by: Option<Check>,
     /// The number of checks that have reached the mutation, and passed.
     survived: usize,
+    /// Only mutations of one lane run together. Some mutations are harmless alone, but fail every check together.
+    lane: usize,
 }
 
 #[derive(Default)]
@@ -47,7 +49,14 @@ pub(crate) fn switched(
     checks: &[Check],
 ) -> anyhow::Result<(Vec<Baseline>, BTreeMap<usize, Verdict>)> {
     let search = Search::default();
-    let baselines = in_parallel(checks, |check| search.try_check(check))?;
+    let started = AtomicUsize::new(1);
+    let baselines = in_parallel(checks, |check| {
+        let number = started.fetch_add(1, Ordering::Relaxed);
+        if number.is_multiple_of(100) {
+            say!("── check {number} of {}", checks.len())?;
+        }
+        search.try_check(check)
+    })?;
     let progress = std::mem::take(&mut *search.progress());
     let verdicts = progress
         .into_iter()
@@ -95,35 +104,43 @@ impl Search {
         let mut open = Vec::from_iter(outcome.reached.iter().filter_map(|&id| {
             let mut all = self.progress();
             let progress = all.entry(id).or_default();
-            progress.caught_by.is_none().then_some((progress.survived, id))
+            progress.caught_by.is_none().then_some((progress.lane, progress.survived, id))
         }));
         open.sort_unstable();
         // Mutations that have survived many checks will probably survive this one, so they run together.
-        while let Some(&(survived, _)) = open.first() {
-            let size = open.len().min(survived * survived / 2 + 1);
-            self.try_group(&baseline, &Vec::from_iter(open.drain(..size).map(|it| it.1)))?;
+        while let Some(&(lane, survived, _)) = open.first() {
+            let size = open.partition_point(|it| it.0 == lane).min(survived * survived / 2 + 1);
+            self.try_group(&baseline, &Vec::from_iter(open.drain(..size).map(|it| it.2)))?;
         }
         Ok(Some(baseline))
     }
 
-    /// Runs a check with all of `group`. If it fails, divides the group until single mutations remain.
-    fn try_group(&self, baseline: &Baseline, group: &[usize]) -> anyhow::Result<()> {
+    /// Runs a check with all of `group`. If it fails, divides the group until single mutations remain, and returns `true`.
+    fn try_group(&self, baseline: &Baseline, group: &[usize]) -> anyhow::Result<bool> {
         let is_open = |id: &usize| self.progress()[id].caught_by.is_none();
         let group = Vec::from_iter(group.iter().copied().filter(is_open));
-        match group[..] {
-            [] => {}
-            _ if !baseline.fails(&group)? => {
-                group.iter().for_each(|&id| self.progress().entry(id).or_default().survived += 1);
-            }
-            [id] => {
-                self.progress().entry(id).or_default().caught_by = Some(baseline.check.clone());
-                say!("mutation {id} fails `{}`", baseline.check)?;
-            }
-            _ => group
-                .chunks(group.len().div_ceil(2))
-                .try_for_each(|it| self.try_group(baseline, it))?,
+        if group.is_empty() || !baseline.fails(&group)? {
+            group.iter().for_each(|&id| self.progress().entry(id).or_default().survived += 1);
+            return Ok(false);
         }
-        Ok(())
+        if let [id] = group[..] {
+            self.progress().entry(id).or_default().caught_by = Some(baseline.check.clone());
+            say!("mutation {id} fails `{}`", baseline.check)?;
+            return Ok(true);
+        }
+        let (first, second) = group.split_at(group.len() / 2);
+        let failed = [self.try_group(baseline, first)?, self.try_group(baseline, second)?];
+        if failed == [false; 2] && group.iter().all(is_open) {
+            // The shortest failing prefix ends with a mutation that takes part in the conflict.
+            let (mut passing, mut failing) = (first.len(), group.len());
+            while failing - passing > 1 {
+                let middle = passing.midpoint(failing);
+                *if baseline.fails(&group[..middle])? { &mut failing } else { &mut passing } =
+                    middle;
+            }
+            self.progress().entry(group[passing]).or_default().lane += 1;
+        }
+        Ok(true)
     }
 }
 
