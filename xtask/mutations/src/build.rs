@@ -93,9 +93,12 @@ impl Workspace {
         {
             let own = mutations.iter().filter(|it| it.file.starts_with(directory));
             let runtime = switch::runtime(own.map(|it| it.id + 1).max().unwrap_or(0));
-            let root = format!("{directory}/src/lib.rs");
-            let original = self.text(&root)?.into();
-            changes.entry(root).or_insert(original).extend(runtime.bytes());
+            // The tests of a program may include its modules by path.
+            for root in ["src/lib.rs", "tests/cli/main.rs"].map(|it| format!("{directory}/{it}")) {
+                if let Some(original) = self.original.get(&root).cloned() {
+                    changes.entry(root).or_insert(original).extend(runtime.bytes());
+                }
+            }
         }
         self.write(&changes).map(|()| places)
     }
