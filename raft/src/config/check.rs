@@ -84,7 +84,10 @@ impl<S: StateMachine> Config<S> {
     fn check_voters(&self, members: &Members) -> Result<(), InvalidConfig> {
         let first = self.first_configuration(members);
         if first.voters().is_empty() || first.voters().iter().any(|&node| !members.contains(node)) {
-            let expected = format!("a non-empty subset of the nodes {:?}", members.as_slice());
+            let expected = format!(
+                "a non-empty subset of the nodes {:?}; omit the setting if the cluster exists",
+                members.as_slice()
+            );
             return Err(InvalidConfig::new("voters", format!("{:?}", first.voters()), expected));
         }
         let strangers = !self.witnesses.is_subset(first.voters());

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow};
 use cluster::cli::{RecoverArgs, SkipOutcome, say};
-use raft::recovery::{SkipError, Skipped, Survivor, skip};
-use raft::{Config, LogIndex, Position};
+use raft::recovery::{SkipError, Skipped, Survey, Survivor, skip};
+use raft::{Config, LogIndex};
 
 use crate::program::map::Map;
 
@@ -21,12 +21,13 @@ pub(crate) struct Recover {
 
 /// Parses a log index as a number, or as error messages print it: `i103`.
 fn index(text: &str) -> Result<u64, std::num::ParseIntError> {
-    text.strip_prefix(['i', 'I']).unwrap_or(text).parse()
+    text.strip_prefix(['i', 'I']).unwrap_or(text).parse().map(std::num::NonZero::get)
 }
 
 /// The finding after `--skip` that the operator must compare between the nodes.
 const IN_SNAPSHOT: &str = "this node's snapshot includes the entry's effect: before you start any node, see \"A command \
     that no node can read\" in the manual";
+const WITNESS: &str = "this node is a witness, which stores no commands: start it unchanged";
 const LAGS: &str = "this node only lags: start it unchanged, and never recover the cluster from it";
 
 pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<()> {
@@ -38,8 +39,8 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
         })
     };
     if let Some(index) = skipped.map(LogIndex::new) {
-        let last = || Ok(open()?.survey().last);
-        let skipped = left.skip(index.get(), || delete(data, index, last))?;
+        let survey = || Ok(open()?.survey());
+        let skipped = left.skip(index.get(), || delete(data, index, survey))?;
         report(index, &skipped.with_context(|| data.display().to_string())?)?;
     }
     let survivor = open()?;
@@ -66,24 +67,32 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     Ok(())
 }
 
-/// Deletes the entry at `index`. `last` returns the end of the log.
+/// Deletes the entry at `index`. `survey` can read the log only afterwards.
 fn delete(
     data: &Path,
     index: LogIndex,
-    last: impl FnOnce() -> anyhow::Result<Position>,
+    survey: impl Fn() -> anyhow::Result<Survey>,
 ) -> (SkipOutcome, anyhow::Result<Skipped>) {
+    let is_witness = |it: &Survey| it.configuration.witnesses().contains(&it.node);
     let (outcome, error) = match skip::<Map>(data, index) {
-        Ok(skipped) if skipped.is_in_snapshot => return (SkipOutcome::Kept, Ok(skipped)),
-        Ok(skipped) => return (SkipOutcome::Deleted, Ok(skipped)),
-        Err(error @ SkipError::NoEntry { .. }) => match last() {
-            Ok(last) if last.index < index => {
-                (SkipOutcome::Lacking, anyhow!("{error}, which ends at {last:?}; {LAGS}"))
-            }
-            Ok(last) => {
-                (SkipOutcome::Kept, anyhow!("{error}, which ends at {last:?}; {IN_SNAPSHOT}"))
-            }
-            Err(error) => (SkipOutcome::Failed, error),
-        },
+        Ok(mut skipped) => {
+            let outcome = match skipped.is_in_snapshot {
+                _ if survey().is_ok_and(|it| is_witness(&it)) => SkipOutcome::Lacking,
+                true => SkipOutcome::Kept,
+                false => SkipOutcome::Deleted,
+            };
+            skipped.is_in_snapshot = outcome == SkipOutcome::Kept;
+            return (outcome, Ok(skipped));
+        }
+        Err(error @ SkipError::NoEntry { .. }) => {
+            let (outcome, reason, last) = match survey() {
+                Ok(it) if it.last.index < index => (SkipOutcome::Lacking, LAGS, it.last),
+                Ok(it) if is_witness(&it) => (SkipOutcome::Lacking, WITNESS, it.last),
+                Ok(it) => (SkipOutcome::Kept, IN_SNAPSHOT, it.last),
+                Err(error) => return (SkipOutcome::Failed, Err(error)),
+            };
+            (outcome, anyhow!("{error}, which ends at {last:?}; {reason}"))
+        }
         Err(error @ SkipError::Configuration { .. }) => (SkipOutcome::Kept, error.into()),
         Err(error @ SkipError::Open(_)) => (SkipOutcome::Failed, error.into()),
         Err(error) => (SkipOutcome::Interrupted, error.into()),
@@ -98,10 +107,9 @@ fn report(index: LogIndex, skipped: &Skipped) -> anyhow::Result<()> {
     )?;
     say!("repeat this on every node before you start any, or the nodes will refuse each other")?;
     say!(
-        "the original journal is in {}: to undo this before any node starts, restore it, and remove the line `deleted {}` \
-         from the file `skipped`",
-        skipped.backup.display(),
-        index.get()
+        "the original journal is in {}: to undo this before any node starts, restore it, and remove the lines of this and all \
+         later skips from the file `skipped`",
+        skipped.backup.display()
     )?;
     if skipped.is_in_snapshot {
         say!("{IN_SNAPSHOT}")?;

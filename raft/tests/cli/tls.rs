@@ -56,7 +56,7 @@ fn invalid_certificates_are_rejected_with_a_reason() {
     // The nodes reject a certificate from a different CA with the same name, and then an expired certificate.
     refused(
         shown(&other, "eve", ca()),
-        "reason=certificate detail=\"received fatal alert: DecryptError\"",
+        "reason=certificate detail=\"received fatal alert: DecryptError (use a certificate that",
     );
     refused(
         shown(&authority, "late", ca()),

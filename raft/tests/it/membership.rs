@@ -31,7 +31,8 @@ fn initial_voters_are_a_nonempty_subset_of_the_members() {
         |ids: &[u32]| config().with_voters(ids.iter().map(|&id| n(id))).validate(&members);
     assert_eq!(validate(&[2, 3]), Ok(()));
     let refused = |found: &str| {
-        let expected = "a non-empty subset of the nodes [n1, n2, n3]";
+        let expected =
+            "a non-empty subset of the nodes [n1, n2, n3]; omit the setting if the cluster exists";
         Err(InvalidConfig::new("voters", found, expected))
     };
     assert_eq!(validate(&[]), refused("{}"));

@@ -34,7 +34,7 @@ pub struct RecoverArgs {
 pub enum SkipOutcome {
     /// The node's state lacks the effect of the entry.
     Deleted,
-    /// The log ends before the entry.
+    /// The log ends before the entry, or has no commands.
     Lacking,
     /// The node's state keeps the effect of the entry.
     Kept,

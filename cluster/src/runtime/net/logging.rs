@@ -66,9 +66,9 @@ pub(super) fn joining(node: NodeId, seeds: &[Address], timeout: Duration) {
     info!(target: "cluster::net", %node, %at, ?timeout, "contacting the cluster to join");
 }
 
-/// Logs that `node` is an empty founder, and that the node at `at` has a log.
+/// Logs that `node` is an empty founder, and that the node at `at` belongs to a cluster.
 pub(super) fn late_founder(node: NodeId, at: &Address) {
-    warn!(target: "cluster::net", %node, %at, "the cluster exists already: this empty initial voter waits for `members renew` or `members add`");
+    warn!(target: "cluster::net", %node, %at, "the cluster exists already: this empty initial voter waits for `members renew` or `members add`; for a new cluster, empty the directories of all nodes");
 }
 
 /// Logs that a node has run in this directory before, but its WAL is missing or was never created.

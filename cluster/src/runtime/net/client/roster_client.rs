@@ -87,6 +87,11 @@ impl RosterClient {
         self.collect(|event| if let Event::Roster(roster) = event { Some(roster) } else { None })
     }
 
+    /// Returns the origin of each node that replies in time, with the index of its address.
+    pub(crate) fn fetch_origins(self) -> BTreeMap<usize, Origin> {
+        self.collect(|event| if let Event::Welcomed(origin) = event { Some(origin) } else { None })
+    }
+
     /// Returns the gauges of each node that replies in time, with the index of its address.
     pub(crate) fn fetch_gauges(self) -> BTreeMap<usize, Vec<(String, u64)>> {
         self.collect(|event| match event {

@@ -40,7 +40,8 @@ const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the s
 /// The name under which a declaration has the summary of the skipped entries, if there are any.
 const SKIPPED: &str = "@skip";
 /// The advice for a node whose skipped entries differ from those of the majority.
-const OTHER_SKIPS: &str = "if `recover --skip` has not run on this node, run it; otherwise replace the node as after a lost disk";
+const OTHER_SKIPS: &str = "keep this directory, and complete \"A command that no node can read\" in the manual on every \
+    node, including spares. Only if the other nodes serve, you can instead replace this node as after a lost disk";
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
 const MISMATCH_LASTS: Duration = Duration::from_secs(5);
 
@@ -180,6 +181,11 @@ impl Admission {
         }
     }
 
+    /// Keeps this node from founding a cluster with other nodes that are no founders either.
+    pub(crate) fn set_spare(&self) {
+        lock(&self.state).survey.is_spare = true;
+    }
+
     /// Replaces the settings that later handshakes declare and compare.
     pub(crate) fn set_settings(&self, settings: Vec<(&'static str, String)>) {
         *lock(&self.settings) = settings;
@@ -310,6 +316,10 @@ impl Admission {
             is_current: theirs.is_some_and(Declaration::is_current),
             is_stranger: recognitions.contains(&Some(false)) && !recognitions.contains(&Some(true)),
         };
+        if contact.origin == (Origin::Undecided { is_joining: false }) {
+            // The peer is empty and lists this node, so its options have been corrected.
+            lock(&self.state).survey.withdraw(peer);
+        }
         let may_found = self.planted.is(Bug::FoundsUnasked)
             || members.is_some_and(|members| {
                 lock(&self.state).survey.permits_founding(self.here, members)

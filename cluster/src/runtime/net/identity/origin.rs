@@ -9,7 +9,7 @@
 //! A node of an earlier release is `Unnamed` or `Restored`. Only the lowest listed node creates a lineage, so the nodes
 //! need no consensus.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -160,17 +160,33 @@ pub(crate) enum Answer {
     Current,
 }
 
-/// The latest answer of each peer.
+/// The answers of a node's peers.
 #[derive(Debug, Default)]
-pub(crate) struct Survey(BTreeMap<NodeId, Answer>);
+pub(crate) struct Survey {
+    latest: BTreeMap<NodeId, Answer>,
+    /// The peers that have objected, and have not accepted this node since. Their cluster outlasts their restart.
+    objectors: BTreeSet<NodeId>,
+    /// Whether the node is not among the [founders](crate::Node::founders).
+    pub(crate) is_spare: bool,
+}
 
 impl Survey {
     pub(crate) fn note(&mut self, peer: NodeId, answer: Answer) {
-        let known = self.0.entry(peer).or_insert(answer);
+        match answer {
+            Answer::Objects => _ = self.objectors.insert(peer),
+            Answer::Outdated | Answer::Current => self.withdraw(peer),
+            Answer::Absent => {}
+        }
+        let known = self.latest.entry(peer).or_insert(answer);
         // A peer that has gone down may return with the same release.
         if (*known, answer) != (Answer::Outdated, Answer::Absent) {
             *known = answer;
         }
+    }
+
+    /// Forgets the objection of `peer`.
+    pub(crate) fn withdraw(&mut self, peer: NodeId) {
+        self.objectors.remove(&peer);
     }
 
     fn answers(
@@ -178,12 +194,15 @@ impl Survey {
         here: NodeId,
         members: &Members,
     ) -> impl Iterator<Item = Option<Answer>> + Clone {
-        members.others(here).map(|peer| self.0.get(&peer).copied())
+        members.others(here).map(|peer| self.latest.get(&peer).copied())
     }
 
     /// Returns `true` if every peer has been tried, and none of them suggests that the cluster exists already.
     pub(crate) fn permits_founding(&self, here: NodeId, members: &Members) -> bool {
-        self.answers(here, members).all(|answer| answer.is_some_and(|it| it != Answer::Objects))
+        !self.is_spare
+            && members
+                .others(here)
+                .all(|it| self.latest.contains_key(&it) && !self.objectors.contains(&it))
     }
 
     /// Returns `true` if `here`, which has no lineage, must create the lineage of its cluster. If the cluster had one,
@@ -265,6 +284,18 @@ mod tests {
     }
 
     #[test]
+    fn objection_lasts_while_its_node_is_down() {
+        let (members, id, mut survey) =
+            (Members::first(2).unwrap(), NodeId::new, Survey::default());
+        for (answer, founds) in
+            [(Answer::Objects, false), (Answer::Absent, false), (Answer::Current, true)]
+        {
+            survey.note(id(2), answer);
+            assert_eq!(survey.permits_founding(id(1), &members), founds, "{answer:?}");
+        }
+    }
+
+    #[test]
     fn founding_needs_no_objection_and_naming_also_needs_a_majority() {
         let (members, id) = (Members::first(3).unwrap(), NodeId::new);
         for (answers, founds, names) in [
@@ -273,7 +304,8 @@ mod tests {
             (&[Answer::Absent, Answer::Absent], true, false),
             (&[Answer::Current, Answer::Absent], true, true),
         ] {
-            let survey = Survey((2..).map(id).zip(answers.iter().copied()).collect());
+            let mut survey = Survey::default();
+            (2..).zip(answers).for_each(|(peer, &answer)| survey.note(id(peer), answer));
             assert_eq!(survey.permits_founding(id(1), &members), founds, "{answers:?}");
             assert_eq!(survey.permits_naming(id(1), &members), names, "{answers:?}");
         }

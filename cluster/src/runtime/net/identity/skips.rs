@@ -69,7 +69,10 @@ pub(crate) struct Skips {
 impl Skips {
     /// Returns the deletions of an empty node that receives its log from a peer with `summary`.
     pub(crate) fn inheriting(summary: Summary) -> Self {
-        Self { inherited: summary, ..Self::default() }
+        match summary {
+            Summary { count: 1, sum } => Self { deleted: [sum].into(), ..Self::default() },
+            _ => Self { inherited: summary, ..Self::default() },
+        }
     }
 
     pub(crate) fn summary(&self) -> Summary {
@@ -78,9 +81,16 @@ impl Skips {
 
     /// Returns this node's deletions after it has accepted a peer with `theirs`, or `None` if it must refuse the peer.
     pub(crate) fn meet(&self, theirs: Summary) -> Option<Self> {
-        [&self.deleted | &self.lacking, self.deleted.clone()]
-            .map(|deleted| Self { deleted, ..Self::inheriting(self.inherited) })
+        // One of the lacking indexes may have been mistyped.
+        let all_but_one = self.lacking.iter().map(|&it| &self.lacking - &[it].into());
+        [self.lacking.clone(), BTreeSet::new()]
             .into_iter()
+            .chain(all_but_one)
+            .map(|it| Self {
+                inherited: self.inherited,
+                deleted: &self.deleted | &it,
+                ..Self::default()
+            })
             .find(|it| it.summary() == theirs)
     }
 
@@ -157,6 +167,7 @@ mod tests {
             ("deleted 7", "deleted 8", None),
             ("deleted 7", "deleted 3\ndeleted 4", None),
             ("lacking 7", "lacking 7", Some("deleted 7")),
+            ("lacking 7\nlacking 70", "deleted 7", Some("deleted 7")),
             ("lacking 7", "", Some("")),
             ("lacking 7", "deleted 6", None),
             ("deleted 7\nlacking 70", "inherited 1 7", Some("deleted 7")),

@@ -60,6 +60,9 @@ impl Launch {
         let disks = (disk, protocol.tracks_disks());
         let admission =
             Arc::new(Admission::new(here, declared.clone(), disks, setup.planted, report));
+        if protocol.founders().is_some_and(|it| !it.contains(here)) {
+            admission.set_spare();
+        }
         // A node without peers is a cluster at once, so that another node can join it.
         if !file.changes.has_changes() {
             admission.name_cluster(members)?;

@@ -280,6 +280,7 @@ impl Setup {
             founders::consult(
                 directory,
                 self.here,
+                ids.count() == 1,
                 &others,
                 &self.net(protocol.pattern(), Initiator::Client),
             )?;

@@ -109,7 +109,9 @@ impl Hello {
         }
         match self.initiator {
             Initiator::Node { id, .. } if id == here || !is_peer(id) => {
-                let detail = format!("{id} is no peer of {here}");
+                let detail = format!(
+                    "{id} is no peer of {here}: check `--nodes`, or start a new node with `--join`"
+                );
                 Err(Refused::new(Reason::Stranger, detail))
             }
             Initiator::Node { .. } | Initiator::Client => Ok(()),

@@ -228,5 +228,11 @@ fn refusal(error: Error) -> Refused {
         // Any other error means that the remote side does not use TLS, or uses an incompatible version.
         _ => Reason::Foreign,
     };
-    Refused::new(reason, error.to_string())
+    let hint = match error {
+        Error::AlertReceived(AlertDescription::DecryptError | AlertDescription::UnknownCA) => {
+            " (use a certificate that the other side's authority has signed)"
+        }
+        _ => "",
+    };
+    Refused::new(reason, format!("{error}{hint}"))
 }
