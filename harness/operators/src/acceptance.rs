@@ -16,6 +16,7 @@ mod locks;
 mod map;
 mod members;
 mod redis;
+mod settings;
 mod store;
 mod strangers;
 
@@ -35,7 +36,7 @@ use crate::site::{GLANCE, HostId, Id, Site, option};
 use crate::telemetry::Metrics;
 
 /// The number of tests that a run draws.
-const DRAWN: usize = 3;
+const DRAWN: usize = 4;
 /// The time within which a healthy cluster must complete its background work. With the small limits of a simulation,
 /// `quorum` may compare only eight keys per second.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,7 +57,8 @@ fn tests(site: &Site) -> Vec<Test> {
     let weighted: [(usize, Test); _] = [
         (1, ("a command misbehaves", commands::check)),
         (1, ("a stranger is handled wrongly", strangers::check)),
-        (2, ("a node's absence is handled wrongly", failover::check)),
+        (1, ("a differing setting is handled wrongly", settings::check)),
+        (3, ("a node's absence is handled wrongly", failover::check)),
         (1, ("an outage is reported wrongly", failover::check_outage)),
         (1, ("a change of the members misbehaves", members::check)),
         (1, ("the cluster misbehaves under load", load::check)),
@@ -66,6 +68,7 @@ fn tests(site: &Site) -> Vec<Test> {
             is_raft * has_redis + is_dlock + is_quorum,
             ("a size limit is wrong", limits::check_sizes),
         ),
+        (1, ("a stalled disk is handled wrongly", disks::check_stall)),
         (1, ("a lost disk is handled wrongly", disks::check)),
         (
             is_raft + 2 * is_raft * has_redis,
@@ -77,6 +80,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (is_quorum, ("the store miscounts", store::check)),
         (is_quorum, ("concurrent writes misbehave", store::check_contention)),
         (3 * has_redis, ("the Redis port misbehaves", redis::check)),
+        (3 * has_redis, ("a Redis command fails without a fault", redis::check_random)),
         (3 * has_tls, ("a certificate is handled wrongly", strangers::check_certificate)),
     ];
     weighted.into_iter().flat_map(|(count, test)| std::iter::repeat_n(test, count)).collect()

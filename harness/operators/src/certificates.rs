@@ -23,9 +23,20 @@ pub(crate) fn provide(machine: &Machine, name: &str) -> [String; 3] {
     paths
 }
 
+/// Puts a certificate for `name` on `machine` that another authority has signed.
+pub(crate) fn provide_foreign(machine: &Machine, name: &str) {
+    issue_by(&Authority::with_fixed_lengths(), name)
+        .iter()
+        .for_each(|(path, file)| machine.put(path, Some(file)));
+}
+
 /// Returns a new certificate and its key, with their paths.
 pub(crate) fn issue(name: &str) -> [(String, Tree); 2] {
-    let Credentials { certificate, key } = AUTHORITY.certify(name).expect("a valid name");
+    issue_by(&AUTHORITY, name)
+}
+
+fn issue_by(authority: &Authority, name: &str) -> [(String, Tree); 2] {
+    let Credentials { certificate, key } = authority.certify(name).expect("a valid name");
     [("pem", certificate), ("key", key)]
         .map(|(suffix, text)| (format!("/{name}.{suffix}"), Tree::File(text.into())))
 }

@@ -12,14 +12,15 @@ use cluster::Rng;
 use platform::thread::sleep;
 
 pub(crate) use self::connection::{Connection, Frame};
-pub(crate) use self::counter::count;
+pub(crate) use self::counter::{contend, count};
 use self::model::{Call, LIFETIME, Model, Support, refusal, status};
 use crate::program::Program;
-use crate::site::{SECOND, Site, WITHOUT};
+use crate::site::{HostId, SECOND, Site, WITHOUT};
 
 const CELLS: &str = "--redis-keyspace cell";
 
 /// The reason why the application cannot continue.
+#[derive(Debug)]
 enum Stop {
     /// The command had no effect.
     Refused,
@@ -37,13 +38,7 @@ struct Application<'a> {
 }
 
 pub(crate) fn use_port(site: &Site) -> ! {
-    let support = match site.program {
-        Program::Raft => Support::All,
-        _ if site.options.contains(CELLS) => Support::Cells,
-        _ => Support::Plain,
-    };
-    let mut rng = Rng::from_seed(platform::random());
-    let mut application = Application { site, support, model: Model::new(&mut rng), rng };
+    let mut application = Application::new(site);
     loop {
         if let Some(mut connection) = Connection::to_any_node(site, &mut application.rng) {
             match (0..4).try_for_each(|_| application.step(&mut connection)) {
@@ -58,7 +53,25 @@ pub(crate) fn use_port(site: &Site) -> ! {
     }
 }
 
-impl Application<'_> {
+/// Sends random commands to a healthy cluster, which must serve all of them.
+pub(crate) fn use_healthy_port(site: &Site, host: HostId, steps: usize) -> anyhow::Result<()> {
+    let (mut application, mut connection) = (Application::new(site), Connection::open(site, host)?);
+    (0..steps)
+        .try_for_each(|_| application.step(&mut connection))
+        .map_err(|it| anyhow::anyhow!("{it:?}"))
+}
+
+impl<'a> Application<'a> {
+    fn new(site: &'a Site) -> Self {
+        let support = match site.program {
+            Program::Raft => Support::All,
+            _ if site.options.contains(CELLS) => Support::Cells,
+            _ => Support::Plain,
+        };
+        let mut rng = Rng::from_seed(platform::random());
+        Self { site, support, model: Model::new(&mut rng), rng }
+    }
+
     fn step(&mut self, connection: &mut Connection) -> Result<(), Stop> {
         match self.rng.below(20) {
             0 => self.list(connection),

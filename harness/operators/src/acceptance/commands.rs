@@ -87,7 +87,20 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     check_invalid(tester)?;
     check_spellings(tester)?;
     check_other_cluster(tester)?;
+    check_manual(tester)?;
     check_routes(tester)
+}
+
+fn check_manual(tester: &mut Tester) -> Outcome {
+    let (_, host) = tester.any_member();
+    let variants = [
+        ("man", 0, "Exit codes"),
+        ("man members", 0, "forget"),
+        ("man walk", 2, "run, "),
+        ("completions bash", 0, "--advertise"),
+    ];
+    let (command, code, text) = variants[tester.rng.index(variants.len())];
+    judge(command, tester.site.run(host, command), code, &[text]).map(drop)
 }
 
 fn check_invalid(tester: &mut Tester) -> Outcome {

@@ -1,13 +1,17 @@
-//! Checks how a node notices the loss of its files, and what it reports until it has been replaced.
+//! Checks how a node notices a stalled disk or the loss of its files, and what it reports until it has been replaced.
+
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
 use super::{Outcome, Tester, same};
-use crate::clients;
+use crate::clients::{self, Connection};
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND};
+
+const STALL: Duration = Duration::from_secs(20);
 
 /// "Deleted files" and "A lost machine"
 pub(super) fn check(tester: &mut Tester) -> Outcome {
@@ -86,4 +90,33 @@ fn check_wait(tester: &mut Tester, id: Id, host: HostId) -> Outcome {
         }
     }
     tester.expect_log(host, start, "counts in quorums again", 1)
+}
+
+/// Stalls the disk of the leader or of any node. The node must fail its probes, and the others must serve without it.
+pub(super) fn check_stall(tester: &mut Tester) -> Outcome {
+    let site = tester.site.clone();
+    // A leader of `bully` writes nothing.
+    if site.members().len() < 3 || site.program == Program::Bully {
+        return Ok(());
+    }
+    let (id, host) = if tester.has_leader() { tester.leader()? } else { tester.any_member() };
+    site.note(format_args!("# fault: db-{host} has a stalled disk for {STALL:?}"));
+    site.machine(host).stall_disk(STALL);
+    let end = site.world.elapsed() + STALL;
+    tester.apply(move |site, mut rng| {
+        let connection = Connection::open(site, &site.contacts(0))?;
+        let mut write = || connection.touch(site, &format!("stall-{:x}", rng.next()), 1);
+        while site.world.elapsed() < end - STALL / 4 {
+            // Calls may fail until the other nodes have taken over.
+            drop(write());
+            sleep(SECOND / 4);
+        }
+        (0..4).try_for_each(|_| write())
+    })?;
+    let others = site.members().into_values().filter(|&it| it != host);
+    let leaders: u64 = others.filter_map(|it| site.metric(it, "cluster_leader")).sum();
+    same("the other leaders", leaders, u64::from(tester.has_leader()))?;
+    ensure!(!site.is_ready(host), "n{id} is ready although its disk hangs");
+    sleep(end.saturating_sub(site.world.elapsed()));
+    tester.start(&[])
 }

@@ -74,7 +74,13 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     check_absence(tester, id, host, start, absence)?;
     process.set_frozen(false);
     if absence != Absence::Hang {
+        let restarted = site.world.elapsed();
         check_return(tester, host)?;
+        let mut log = tester.log(host, restarted);
+        log.retain(|line| {
+            absence == Absence::Stop && (line.contains("WARN") || line.contains("ERROR"))
+        });
+        super::same("the warnings after a planned restart", log, [""; 0])?;
     }
     tester.start(&[])
 }
@@ -134,6 +140,11 @@ fn keep_calling(
         let pause = platform::since(last);
         ensure!(pause <= pause_max, "no call has succeeded for {pause:?}");
     }
+    // The client must have stopped waiting for the absent node.
+    let begun = platform::now();
+    (0..8).try_for_each(|number| connection.touch(site, &format!("{name}-late-{number}"), 1))?;
+    let mean = platform::since(begun) / 8;
+    ensure!(mean < SECOND / 2, "after the failover, a call takes {mean:?} on average");
     Ok(())
 }
 

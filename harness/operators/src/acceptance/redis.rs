@@ -19,6 +19,8 @@ const TRANSCRIPT: &[(&str, &str)] = &[
     ("EXPIRE KEY 300 LT", "0"),
     ("EXPIRE KEY 150 LT", "1"),
     ("EXPIREAT KEY 4000000000", "1"),
+    ("EXPIREAT KEY 4000000000 GT", "0"),
+    ("EXPIREAT KEY 4000000000 LT", "0"),
     ("EXPIRETIME KEY", "4000000000"),
     ("SET KEY 6 PXAT 4100000000500", "OK"),
     ("PEXPIRETIME KEY", "4100000000500"),
@@ -46,6 +48,9 @@ const TRANSCRIPT: &[(&str, &str)] = &[
     ("GET KEY", "kept"),
     ("SCRIPT LOAD return(1)", "930269f31393d0be681588b6ab08dccee7d6bb67"),
     ("SCRIPT FLUSH", "OK"),
+    ("EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 0", "NOSCRIPT"),
+    ("EVAL return(1) 0", "1"),
+    ("EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 0", "1"),
     ("UNLINK KEY", "1"),
 ];
 
@@ -105,6 +110,29 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             Program::Raft => check_map(site, &mut client, &mut rng),
             _ => check_levels(&mut client),
         }
+    })
+}
+
+/// Runs the clients of the procedures again. This time, none of their commands may fail.
+pub(super) fn check_random(tester: &mut Tester) -> Outcome {
+    let (_, host) = tester.any_member();
+    tester.site.note(format_args!("# a Redis client sends random commands to db-{host}"));
+    tester.apply(move |site, mut rng| {
+        crate::redis::use_healthy_port(site, host, 80)?;
+        if site.program == Program::Raft {
+            let connections = site
+                .members()
+                .into_values()
+                .take(3)
+                .chain([host])
+                .map(|it| Connection::open(site, it));
+            same(
+                "the failed increments of a contended counter",
+                crate::redis::contend(site, connections.collect::<Result<_, _>>()?, &mut rng),
+                [""; 0],
+            )?;
+        }
+        Ok(())
     })
 }
 

@@ -7,8 +7,8 @@ use anyhow::{Context, ensure};
 use cluster::net::Limits;
 use machines::Tree;
 
-use super::{Outcome, Tester, same};
-use crate::site::{CLUSTER, SECOND};
+use super::{Outcome, Tester, judge, same};
+use crate::site::{CLUSTER, SECOND, wait};
 use crate::socket::Socket;
 
 /// The first bytes of a load balancer's check, a Redis client, a TLS client and an SSH client.
@@ -104,5 +104,19 @@ pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
     );
     // A run may draw this test again.
     site.machine(host).put(&path, Some(&Tree::File(intact)));
+    check_foreign_certificate(tester)
+}
+
+fn check_foreign_certificate(tester: &Tester) -> Outcome {
+    let (site, before) = (&tester.site, tester.total("cluster_net_refused_certificate"));
+    crate::certificates::provide_foreign(&site.machine(0), "guest");
+    site.note("# a client has a certificate of another authority");
+    judge(
+        "status",
+        wait(&site.spawn_as("guest", "status", &site.contacts(0))),
+        77,
+        &["certificate"],
+    )?;
+    ensure!(tester.total("cluster_net_refused_certificate") > before, "no node counts the refusal");
     Ok(())
 }

@@ -93,7 +93,7 @@ fn skip_everywhere(operator: &mut Operator, index: u64) -> BTreeMap<Id, Finding>
                 continue;
             }
             output if output.contains("snapshot includes") => Finding::InSnapshot,
-            output if output.contains("only lags") => Finding::Lags,
+            output if output.contains("start it unchanged") => Finding::Lags,
             _ => Finding::Deleted,
         };
         findings.insert(id, finding);

@@ -13,11 +13,9 @@ use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site};
 
 pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
-    // It takes three survivors for a majority that lacks the longest log.
-    let is_large = operator.is_prone_to(Mistake::WrongMachine) && operator.coin();
-    if is_large {
-        (operator.site.members().len()..6).try_for_each(|_| add(operator))?;
-    }
+    // A wrong choice needs two survivors. It takes three for a majority that lacks the longest log.
+    let needed = operator.is_prone_to(Mistake::WrongMachine).then(|| 2 + operator.rng.index(2));
+    (operator.site.members().len()..2 * needed.unwrap_or(0)).try_for_each(|_| add(operator))?;
     let site = operator.site.clone();
     let mut survivors = Vec::from_iter(site.members());
     let witness =
@@ -29,14 +27,14 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     }
     let all = site.member_ids();
     operator.rng.shuffle(&mut survivors);
-    let count = if is_large { 3 } else { 1 + operator.rng.index(survivors.len() / 2) };
+    let count = needed.unwrap_or_else(|| 1 + operator.rng.index(survivors.len() / 2));
     let lost = survivors.split_off(count);
     let learner = (site.program == Program::Raft && operator.rng.below(4) == 0)
         .then(|| survivors[operator.rng.index(count)].0);
     if let Some(learner) = learner {
         site.run(0, &format!("members demote {learner}"));
     }
-    let lags = survivors.len() > 1 && operator.coin();
+    let lags = survivors.len() > 1 && operator.rng.below(3) > 0;
     if lags {
         // The others must keep a majority, so that the clients write meanwhile.
         let laggards = 1 + operator.rng.index(count - 1);
@@ -84,6 +82,7 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
                 _ => operator.rng.shuffle(&mut runs),
             }
         }
+        let is_wrong = runs.iter().any(|it| it.0 != id && last(&(it.0, it.1)) < last(&(id, host)));
         for (id, host, kept) in runs {
             operator.command(host, &format!("{} --survivors {kept}", command(id)))?;
             sleep(crate::faults::short_or_long(&mut operator.rng));
@@ -100,6 +99,10 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
             operator.start(host, &line);
         }
         survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host))?;
+        if is_wrong && survivors.iter().all(|it| site.is_ready(it.1)) {
+            site.ledger()
+                .fail("a wrong recovery is accepted", "all survivors are ready".to_owned());
+        }
         if let Some(learner) = learner.filter(|learner| survivors.iter().any(|it| it.0 == *learner))
         {
             operator.command(0, &format!("members add {learner}"))?;

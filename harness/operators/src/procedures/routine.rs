@@ -78,7 +78,7 @@ fn exceed_roles(operator: &mut Operator) -> Result<(), Stalled> {
             outcome.is_success(),
             false,
         );
-        if outcome.exit != Exit::Code(77) {
+        if outcome.exit != Exit::Code(77) || !outcome.output.contains("lacks the role") {
             return Err(format!("`{command}` is not refused for its role"));
         }
     }

@@ -56,7 +56,9 @@ pub(super) fn refusal() -> Frame {
 
 impl Model {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Self { prefix: format!("redis-{:08x}-", rng.next() >> 32), keys: BTreeMap::new() }
+        // `quorum` must escape the characters with which it marks escaped keys and keyspaces.
+        let start = ["", "", "", "é", "\u{10ffff}", "\u{10fffe}", "\0"][rng.index(7)];
+        Self { prefix: format!("{start}redis-{:08x}-", rng.next() >> 32), keys: BTreeMap::new() }
     }
 
     pub(super) fn any_key(&self, rng: &mut Rng) -> String {
@@ -168,10 +170,18 @@ impl Model {
         let Entry { value: mut edited, expires } = old.clone().unwrap_or_default();
         match rng.below(14) {
             0 => (format!("STRLEN {key}"), number(edited.len())),
-            1 => (
-                format!("GETRANGE {key} 1 2"),
-                text(edited.get(1..edited.len().min(3)).unwrap_or_default()),
-            ),
+            1 => {
+                let [start, end] = [(); 2].map(|()| rng.below(9) as i64 - 4);
+                let place = |it: i64| if it < 0 { (it + edited.len() as i64).max(0) } else { it };
+                let is_reversed = end < start && start < 0;
+                let part = (0..)
+                    .zip(edited.chars())
+                    .filter(|it| !is_reversed && (place(start)..=place(end)).contains(&it.0));
+                (
+                    format!("GETRANGE {key} {start} {end}"),
+                    text(&String::from_iter(part.map(|it| it.1))),
+                )
+            }
             2 => (format!("TYPE {key}"), status(old.map_or("none", |_| "string"))),
             3 => self.put(format!("SET {key} {new} KEEPTTL"), &[key], new, expires),
             4 => {
