@@ -22,9 +22,10 @@ use crate::net::transport::frame::{self, Frame, Kind};
 use crate::net::transport::handshake::{Extension, Welcome};
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
 use crate::net::transport::tagged::GaugesFrame;
+use crate::runtime::jitter;
 use crate::{Access, NodeId};
 
-/// The delay before a change is repeated.
+/// The typical delay before a change is repeated.
 const POLL: Duration = Duration::from_millis(20);
 /// The longest time that a comparison of lineages waits for the other nodes after the first reply.
 const FURTHER_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -181,7 +182,8 @@ impl RosterClient {
                     }
                 };
             }
-            let until = platform::now() + POLL;
+            // At equal intervals, conflicting changes would keep overwriting each other before one is confirmed.
+            let until = platform::now() + jitter().span(POLL / 4..=2 * POLL);
             while self.next_event(until).is_some() {}
         };
         Err(if is_doubtful { RosterError::Unknown(reason(&error).to_owned()) } else { error })
