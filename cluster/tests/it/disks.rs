@@ -329,6 +329,8 @@ fn records_marked_obsolete_are_discarded_from_the_disk() {
     (1..=20).for_each(|value| done(&mut sim, 1, Ask::Append(value)));
     done(&mut sim, 1, Ask::Forget(19));
     assert_eq!(sim.durable(n(1)), [17, 18, 19, 20]);
+    let recovered = sim.recovered(n(1)).expect("up").expect("sound");
+    assert_eq!((sim.forgotten(n(1)), recovered.written), (16, vec![17, 18, 19, 20]));
     done(&mut sim, 1, Ask::Forget(2));
     done(&mut sim, 1, Ask::Forget(0));
     assert_eq!(sim.durable(n(1)), [17, 18, 19, 20], "discarded records do not return");

@@ -149,3 +149,19 @@ impl Collector {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fence_covers_the_operations_that_start_while_older_ones_finish() {
+        let op = |count| OpId { incarnation: crate::Incarnation::new(1), count };
+        let mut wait = Wait::ToHear;
+        let fences = [(9, 7), (12, 9), (15, 11), (15, 12)].map(|(next, oldest)| {
+            wait.hear(op(next), op(oldest));
+            if let Wait::Over(fence) = wait { Some(fence.count) } else { None }
+        });
+        assert_eq!(fences, [None, None, None, Some(12)]);
+    }
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorum::{Config, Entry, Incarnation, Message, OpId, Request};
 
 use crate::replies::written;
-use crate::rig::{OP, Rig, entry, n, version};
+use crate::rig::{OP, Rig, Sync, entry, n, version};
 use crate::wire::{all, collection_at, dropping, is_store};
 
 const A_WHILE: Duration = Duration::from_secs(3);
@@ -147,4 +147,20 @@ fn outlived_node_skips_past_the_fence_and_ignores_older_fences() {
         rig.tell(2, Message::Outlived { incarnation: Incarnation::new(first + fence) });
         assert_eq!(rig.node(n(1)).incarnation().get(), first + expected);
     }
+}
+
+/// A crash would bring back the value on such a replica.
+#[test]
+fn tombstones_stay_until_every_replica_has_synced_the_deletion() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.done(n(1), Request::put("key", "value"));
+    rig.send(n(2), Request::delete("key"), dropping(|it| is_store(it) && it.to == n(1)));
+    rig.set_sync(Sync::Never);
+    rig.store("key", rig.entry(n(2), "key"));
+    let no_collection = dropping(|it| {
+        assert!(!matches!(it.message, Message::Pending { .. }), "{} begins to collect", it.from);
+        false
+    });
+    rig.run(2 * A_WHILE, no_collection);
+    assert_eq!(tombstones(&rig), [1; 3]);
 }

@@ -150,3 +150,18 @@ impl<N: Node> Port<N> for LocalPort<N> {
         self.intake.mailbox.obstacle()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shut_gate_refuses_new_requests_and_waits_for_pending_ones() {
+        let gate = Arc::new(RequestGate::default());
+        let pending = gate.enter().expect("the gate is open");
+        gate.shut();
+        assert!(gate.enter().is_none() && gate.is_busy());
+        drop(pending);
+        assert!(!gate.is_busy());
+    }
+}

@@ -116,3 +116,21 @@ impl fmt::Display for Destination {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_rotate_through_the_addresses_of_a_name() {
+        let mut destination =
+            Destination::new("db:1".parse().unwrap(), crate::net::address::resolve);
+        let found = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 1)));
+        let attempts = [true, false, false, false]
+            .map(|refused| (destination.choose(found.into()), destination.fail(refused)));
+        assert_eq!(
+            attempts,
+            [(found[0], false), (found[1], true), (found[0], false), (found[1], false)]
+        );
+    }
+}
