@@ -252,6 +252,11 @@ impl<N: Node> Many<N> {
     }
 }
 
+/// Returns the value that all of `values` have.
+fn common<T: PartialEq>(mut values: impl Iterator<Item = T>) -> Option<T> {
+    values.next().filter(|first| values.all(|other| other == *first))
+}
+
 #[warn(clippy::missing_trait_methods, reason = "a default would hide the method of the groups")]
 impl<N: Node> Node for Many<N> {
     const PATTERN: &'static str = "many";
@@ -281,8 +286,12 @@ impl<N: Node> Node for Many<N> {
 
     /// Returns the groups' settings if they are equal for all groups, and empty settings otherwise.
     fn settings(config: &Self::Config, members: &Members) -> crate::Settings {
-        let mut each = config.groups.values().map(|its| N::settings(its, members));
-        each.next().filter(|first| each.all(|other| other == *first)).unwrap_or_default()
+        common(config.groups.values().map(|its| N::settings(its, members))).unwrap_or_default()
+    }
+
+    /// Returns the groups' founders if they are equal for all groups, because a late founder joins every group.
+    fn founders(config: &Self::Config) -> Option<Members> {
+        common(config.groups.values().map(N::founders)).flatten()
     }
 
     fn configured_voters(config: &Self::Config, members: &Members) -> Option<Members> {
