@@ -28,7 +28,7 @@ fn index(text: &str) -> Result<u64, std::num::ParseIntError> {
 const IN_SNAPSHOT: &str = "this node's snapshot includes the entry's effect: before you start any node, see \"A command \
     that no node can read\" in the manual";
 const WITNESS: &str = "this node is a witness, which stores no commands: start it unchanged";
-const LAGS: &str = "this node only lags: start it unchanged, and never recover the cluster from it";
+const LAGS: &str = "if the index is right, this node only lags: start it unchanged, and never recover the cluster from it";
 
 pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<()> {
     let (data, id, members) = left.node()?;
@@ -93,7 +93,9 @@ fn delete(
             };
             (outcome, anyhow!("{error}, which ends at {last:?}; {reason}"))
         }
-        Err(error @ SkipError::Configuration { .. }) => (SkipOutcome::Kept, error.into()),
+        Err(error @ (SkipError::Configuration { .. } | SkipError::Session { .. })) => {
+            (SkipOutcome::Kept, error.into())
+        }
         Err(error @ SkipError::Open(_)) => (SkipOutcome::Failed, error.into()),
         Err(error) => (SkipOutcome::Interrupted, error.into()),
     };

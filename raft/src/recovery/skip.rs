@@ -33,6 +33,12 @@ pub enum SkipError {
         /// The index that was given.
         index: LogIndex,
     },
+    /// The entry opens a client session. Without it, none of that client's commands would apply. Nothing was changed.
+    #[error("the entry {index} opens a client session, expected a command: check the index")]
+    Session {
+        /// The index that was given.
+        index: LogIndex,
+    },
     /// The new journal could not be written.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -91,7 +97,7 @@ pub fn skip<S: StateMachine>(
         mended
     };
     let (old, mut records) = Journal::<Record<S::Command>>::open_mending(&path, mend)?;
-    let (mut found, mut is_configuration) = (false, false);
+    let (mut found, mut refusal) = (false, None);
     for record in &mut records {
         let entries = match record {
             Record::Entries(entries) | Record::Rest(entries) => entries,
@@ -101,15 +107,19 @@ pub fn skip<S: StateMachine>(
         // A later record replaces the entry of an earlier one.
         if let Some(entry) = entries.iter().find(|it| it.index == index) {
             is_changed |= !matches!(entry.payload, Payload::Noop);
-            is_configuration = matches!(entry.payload, Payload::Configuration(_));
+            refusal = match entry.payload {
+                Payload::Configuration(_) => Some(SkipError::Configuration { index }),
+                Payload::Open { .. } | Payload::OpenOn { .. } => Some(SkipError::Session { index }),
+                _ => None,
+            };
         }
         found |= blank(entries, index);
     }
     if !found {
         return Err(SkipError::NoEntry { index });
     }
-    if is_configuration {
-        return Err(SkipError::Configuration { index });
+    if let Some(refusal) = refusal {
+        return Err(refusal);
     }
     let is_in_snapshot = covered(&records) >= index;
     let (new, backup) = siblings(&path, index);

@@ -73,6 +73,7 @@ fn mistakes_are_reported_and_create_nothing() {
         (&format!("{backup} new"), 69, "new was not written"),
         ("run --cluster tests --id 1 --nodes 1=127.0.0.1:1 --data 1/journal", 1, "use its parent"),
         ("recover --id 1 --nodes 1 --data 1 --skip 1", 1, "is a configuration"),
+        ("recover --id 1 --nodes 1 --data 1 --skip 2", 1, "opens a client session"),
         ("verify short", 1, "short: the backup is truncated"),
         ("verify 1/identity", 1, "not a backup"),
         ("restore --data new --id 1 --voters 1 short", 1, "truncated"),
