@@ -27,6 +27,7 @@ mod redis;
 mod repair;
 mod report;
 mod run;
+mod settings;
 mod site;
 mod socket;
 mod tables;

@@ -42,7 +42,7 @@ pub(crate) enum Mistake {
     OldCommandLine,
     /// Starts a replacement or a member without `--join`, and with only its own address.
     OmitPeers,
-    /// Restarts a member with a list that lacks ids, or has further ones.
+    /// Starts members or replacements with a list that lacks ids, or has further ones.
     EditList,
     /// Restarts a member with `--join` in place of its list.
     OmitList,
@@ -185,6 +185,7 @@ impl Step {
                 Some(RecoverNeedlessly)
             }
             (Restart, Some(Repeat)) if seed.is_multiple_of(2) => Some(EditList),
+            (Replace, Some(Repeat)) if !has_faults && seed.is_multiple_of(2) => Some(EditList),
             (Excise, Some(OldCommandLine | WrongDirectory)) => Some(Skip),
             (Add, Some(SwitchOn)) if seed.is_multiple_of(2) => Some(ListFirst),
             (Add | Swap, Some(OldCommandLine)) => Some(FoundApart),

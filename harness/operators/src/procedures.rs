@@ -15,7 +15,8 @@ pub(crate) use self::restarts::found;
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled, has_peers};
 use crate::plan::{Mistake, Procedure};
-use crate::site::{DATA, HostId, SECOND, Site};
+use crate::settings::with_other_setting;
+use crate::site::{DATA, HostId, SECOND, Site, WITHOUT};
 
 /// Performs a procedure during which the cluster keeps serving.
 pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> Result<(), Stalled> {
@@ -52,8 +53,8 @@ pub(crate) fn perform(
     }
 }
 
-/// Starts machines that are no longer members, as if their power had returned. Returns those that start empty and
-/// without `--join`.
+/// Starts machines that are no longer members, as if their power had returned. Returns those that can learn that they
+/// must not serve.
 pub(crate) fn switch_on(operator: &mut Operator) -> Vec<HostId> {
     let (site, members) = (operator.site.clone(), operator.site.members());
     let is_retired = |host: &HostId| !members.values().any(|it| it == host);
@@ -66,7 +67,8 @@ pub(crate) fn switch_on(operator: &mut Operator) -> Vec<HostId> {
     }
     let may_ask = |&host: &HostId| site.host(host, |it| has_peers(&it.line));
     let wipes = operator.rng.below(3) == 0 && retired.iter().all(may_ask);
-    let mut empty = Vec::new();
+    let has_changed_setting = operator.rng.below(3) == 0;
+    let (mut strays, setting) = (Vec::new(), operator.rng.clone());
     for host in retired {
         operator.has_erred = true;
         site.note(format_args!(
@@ -84,12 +86,17 @@ pub(crate) fn switch_on(operator: &mut Operator) -> Vec<HostId> {
         }
         if wipes {
             site.machine(host).put(DATA, Some(&::machines::Tree::empty()));
-            empty.extend((!line.contains("--join")).then_some(host));
         }
-        site.start(host, &line);
+        // An empty node with `--join` becomes a member again.
+        let is_stray = if wipes { !line.contains("--join") } else { reaches_member(&site, host) };
+        strays.extend(is_stray.then_some(host));
+        match has_changed_setting && !line.contains(WITHOUT) {
+            true => site.start(host, &with_other_setting(&site, &line, &mut setting.clone()).0),
+            false => site.start(host, &line),
+        }
         sleep(operator.rng.span(SECOND / 100..=SECOND / 2));
     }
-    empty
+    strays
 }
 
 /// Returns `true` if the command line on `host` has the current address of a member of the same cluster.

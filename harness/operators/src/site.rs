@@ -69,6 +69,8 @@ pub(crate) struct State {
     /// The cluster that the operator wants.
     pub(crate) members: BTreeMap<Id, HostId>,
     pub(crate) last_id: Id,
+    /// The ids of lost nodes that the next new machines receive.
+    pub(crate) free_ids: Vec<Id>,
     /// The only initial voter, unless all nodes have founded the cluster.
     pub(crate) founder: Option<Id>,
     /// Whether nodes 1 and 3 share a zone, and likewise nodes 2 and 4.

@@ -204,3 +204,13 @@ fn operator_finds_an_entry_that_only_some_nodes_have_skipped() {
 fn operator_finds_an_empty_initial_voter_that_founds_again() {
     hunt(Program::Raft, Bug::ConsultsOnlyFounders, "SoleFounder");
 }
+
+#[test]
+fn operator_finds_lost_nodes_that_serve_after_they_reach_a_survivor() {
+    hunt(Program::Raft, Bug::KeepsLostNodes, "Recover+SwitchOn");
+}
+
+#[test]
+fn operator_finds_replacements_that_found_a_cluster_with_other_settings() {
+    hunt(Program::Bully, Bug::FoundsWithOtherSettings, "Replace+EditList");
+}

@@ -19,8 +19,10 @@ impl Config {
         }
         let n = self.replication();
         let most = members.count().min(Self::REPLICATION_MAX);
-        if members.count() == 1 && n > 1 {
-            let expected = "1 for a single node: correct the options, so that the node lists its peers or joins them";
+        if (members.count() + 1..=Self::REPLICATION_MAX).contains(&n) {
+            let expected = format!(
+                "at most {most}, the number of nodes: correct the options, so that the node lists all its peers or joins them"
+            );
             return Err(InvalidConfig::new("replication", n, expected));
         }
         range("replication", n, 1, most, "the nodes of the cluster, and 64")?;

@@ -180,8 +180,8 @@ impl Rebuild {
         let (node, _) =
             self.sources.iter().find(|it| it.1.has_refused && it.1.next == Next::Note)?;
         Some(format!(
-            "this empty node waits for {node}, which has refused it: run `members add`, or correct the lists of the \
-             nodes and restart this node"
+            "this empty node waits for {node}, which has refused it: run `members add`, or correct the options and \
+             restart this node"
         ))
     }
 

@@ -22,7 +22,11 @@ fn invalid_setting_is_rejected_with_its_name() {
     check(config(), "fine");
     check(config().with_quorums(3, 1, 1), "fine");
     let n = "between 1 and 3 (at most the nodes of the cluster, and 64)";
-    check(config().with_replication(4), &format!("replication is 4, expected {n}"));
+    check(
+        config().with_replication(4),
+        "replication is 4, expected at most 3, the number of nodes: correct the options, so that the node lists all its \
+         peers or joins them",
+    );
     check(config().with_replication(0), &format!("replication is 0, expected {n}"));
     let q = "between 1 and 3 (at most the replication)";
     check(config().with_read_quorum(0), &format!("read_quorum is 0, expected {q}"));

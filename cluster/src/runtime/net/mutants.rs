@@ -51,6 +51,10 @@ pub enum Bug {
     IgnoresSkips,
     /// Empty initial voters found a cluster although another listed node has a log.
     ConsultsOnlyFounders,
+    /// A node keeps running with its data after it has learned that a recovery declared it lost.
+    KeepsLostNodes,
+    /// Empty nodes found a cluster although a node with data refuses their settings.
+    FoundsWithOtherSettings,
 }
 
 #[cfg(feature = "mutants")]
@@ -78,6 +82,8 @@ impl Bug {
         Self::TrustsShortLists,
         Self::IgnoresSkips,
         Self::ConsultsOnlyFounders,
+        Self::KeepsLostNodes,
+        Self::FoundsWithOtherSettings,
     ];
 }
 

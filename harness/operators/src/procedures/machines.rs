@@ -1,5 +1,6 @@
 //! The procedures that change machines while the cluster serves requests.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::thread::sleep;
@@ -8,6 +9,7 @@ use crate::health;
 use crate::operator::{Operator, Stalled};
 use crate::plan::Mistake;
 use crate::program::Program;
+use crate::settings::with_other_setting;
 use crate::site::{DATA, HostId, Id, SECOND, Site, listing, wait};
 
 /// The time after which operators and nodes know that a machine is lost. A change of the voters before that time may
@@ -86,16 +88,18 @@ pub(super) fn lose(site: &Site, host: HostId, hangs: bool) {
 /// "A lost machine"
 pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
     let site = operator.site.clone();
+    // `quorum` tolerates the loss of two disks only if each key has five replicas.
+    let may_lose_two = site.program != Program::Quorum || site.options.contains("--replication 5");
+    let wants_two = may_lose_two && operator.is_prone_to(Mistake::EditList);
+    (site.members().len()..5).filter(|_| wants_two).try_for_each(|_| add(operator))?;
     let mut lost = Vec::from_iter(site.members());
     if lost.len() < 3 {
         // One of two nodes is no minority.
         return add(operator);
     }
     operator.rng.shuffle(&mut lost);
-    // `quorum` tolerates the loss of two disks only if each key has five replicas.
-    let tolerates_two = lost.len() >= 5
-        && (site.program != Program::Quorum || site.options.contains("--replication 5"));
-    lost.truncate(if tolerates_two && operator.coin() { 2 } else { 1 });
+    let tolerates_two = may_lose_two && lost.len() >= 5;
+    lost.truncate(if tolerates_two && (wants_two || operator.coin()) { 2 } else { 1 });
     for (id, host) in &mut lost {
         if operator.rng.below(3) == 0 {
             site.note(format_args!("# db-{host} loses its disk"));
@@ -108,6 +112,7 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
         }
     }
     sleep(ALERT);
+    start_with_short_list(operator, &lost);
     for &(id, host) in &lost {
         if site.host(host, |it| it.line.is_empty()) {
             operator.command(0, &format!("members move {id}={}", site.address(host)))?;
@@ -140,15 +145,42 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
     lost.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
 }
 
+/// May start `replacements` with the options of a smaller cluster, in which they are a majority. They must not serve.
+fn start_with_short_list(operator: &mut Operator, replacements: &[(Id, HostId)]) {
+    if replacements.len() < 2
+        || !operator.slips(Mistake::EditList, "the replacements list only one other node")
+    {
+        return;
+    }
+    let site = operator.site.clone();
+    let intact = site.members().into_iter().find(|it| !replacements.contains(it));
+    let nodes = replacements.iter().copied().chain(intact);
+    let nodes = BTreeMap::from_iter(nodes.map(|(id, host)| (id, site.address(host))));
+    let setting = operator.coin().then(|| operator.rng.fork(0));
+    for &(id, host) in replacements {
+        let line = site.line_with(id, nodes.clone());
+        let other = setting.clone().map(|mut rng| with_other_setting(&site, &line, &mut rng).0);
+        site.start(host, &other.unwrap_or(line));
+        site.host(host, |it| it.right_line.clear());
+    }
+    sleep(2 * ALERT);
+    for &(id, host) in replacements {
+        if site.is_ready(host) && health::active_count(&site, id, host) == Some(nodes.len()) {
+            site.ledger().fail("a second cluster serves", format!("db-{host} has founded it"));
+        }
+    }
+}
+
 /// Provides a machine for a further member. It may have the address of a former member.
 pub(super) fn new_member(operator: &mut Operator) -> (Id, HostId) {
     let site = operator.site.clone();
     let retired = site.retired_host().filter(|_| operator.coin());
     let host = retired.inspect(|&host| site.reinstall(host)).unwrap_or_else(|| site.new_host());
     let state = &mut *site.state();
-    state.last_id += 1;
-    state.members.insert(state.last_id, host);
-    (state.last_id, host)
+    let id = state.free_ids.pop().unwrap_or(state.last_id + 1);
+    state.last_id = state.last_id.max(id);
+    state.members.insert(id, host);
+    (id, host)
 }
 
 /// Founds a cluster of one node, and tries to list that node. The applications do not know its address.

@@ -29,9 +29,13 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     operator.rng.shuffle(&mut survivors);
     let count = needed.unwrap_or_else(|| 1 + operator.rng.index(survivors.len() / 2));
     let lost = survivors.split_off(count);
-    let learner = (site.program == Program::Raft && operator.rng.below(4) == 0)
-        .then(|| survivors[operator.rng.index(count)].0);
-    if let Some(learner) = learner {
+    let learners = match site.program == Program::Raft && operator.rng.below(4) == 0 {
+        // The only voter is lost, so it needs no peer to serve when it returns.
+        true if witness.is_none() && operator.coin() => [&survivors, &lost[1..]].concat(),
+        true => vec![survivors[operator.rng.index(count)]],
+        false => Vec::new(),
+    };
+    for (learner, _) in &learners {
         site.run(0, &format!("members demote {learner}"));
     }
     let lags = survivors.len() > 1 && operator.rng.below(3) > 0;
@@ -49,7 +53,7 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         sleep(3 * SECOND);
     }
     survivors.extend(witness);
-    for (id, host) in lost {
+    for &(id, host) in &lost {
         lose(&site, host, false);
         site.state().members.remove(&id);
     }
@@ -103,8 +107,7 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
             site.ledger()
                 .fail("a wrong recovery is accepted", "all survivors are ready".to_owned());
         }
-        if let Some(learner) = learner.filter(|learner| survivors.iter().any(|it| it.0 == *learner))
-        {
+        for (learner, _) in learners.iter().filter(|it| survivors.contains(it)) {
             operator.command(0, &format!("members add {learner}"))?;
         }
         Ok(())
@@ -113,7 +116,10 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         // The repair forgets the witness.
         site.state().members.remove(&id);
     }
-    recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
+    site.state().free_ids = lost.iter().map(|it| it.0).filter(|_| operator.coin()).collect();
+    let added = (site.members().len()..3).try_for_each(|_| add(operator));
+    site.state().free_ids.clear();
+    recovered.and(added)
 }
 
 /// Recovers from a stopped member, and declares some nodes lost. They keep serving, and may have been replaced since.

@@ -88,9 +88,12 @@ impl Declaration {
         Origin::from_parts(self.ancestry, self.setting(LINEAGE).and_then(|text| text.parse().ok()))
     }
 
-    /// Removes the marks of the receiver, which then does not judge its disk.
-    pub(crate) fn without_marks(self) -> Self {
-        Self { yours: Vec::new(), ..self }
+    /// Returns the declaration for a peer that has sent `theirs`, and must read the roster before it is refused. It
+    /// repeats the peer's settings and omits its marks, so that the peer compares only the lineage.
+    pub(crate) fn for_dismissed(self, theirs: Self) -> Self {
+        let lineage = self.settings.into_iter().filter(|it| it.0 == LINEAGE);
+        let settings = theirs.settings.into_iter().filter(|it| it.0 != LINEAGE).chain(lineage);
+        Self { settings: settings.collect(), yours: Vec::new(), ..self }
     }
 }
 
@@ -248,13 +251,22 @@ impl Admission {
         Ok(())
     }
 
-    fn compare_settings(&self, peer: NodeId, theirs: &Declaration) -> Result<(), Refused> {
+    /// Checks that `peer` has the same settings. If it has other settings and data, its cluster exists already.
+    pub(crate) fn compare_settings(
+        &self,
+        peer: NodeId,
+        theirs: &Declaration,
+    ) -> Result<(), Refused> {
         if self.planted.is(Bug::IgnoresSettings) {
             return Ok(());
         }
         for (name, own) in lock(&self.settings).iter() {
             let Some(value) = theirs.setting(name) else { continue };
             if value != own {
+                let has_data = theirs.is_current() && !theirs.is_undecided();
+                if has_data && !self.planted.is(Bug::FoundsWithOtherSettings) {
+                    self.note_answer(peer, Answer::Objects);
+                }
                 let value = value.replace(char::is_control, "");
                 return Err(self.mismatch(peer, Subject::Setting(name), own, &value));
             }
@@ -369,6 +381,16 @@ impl Admission {
     /// Records the outcome of an attempt to connect to `peer`.
     pub(crate) fn note_answer(&self, peer: NodeId, answer: Answer) {
         lock(&self.state).survey.note(peer, answer);
+    }
+
+    /// Returns `true` if `peer` has refused this node on behalf of an existing cluster, and has not accepted it since.
+    pub(crate) fn has_objection(&self, peer: NodeId) -> bool {
+        lock(&self.state).survey.has_objection(peer)
+    }
+
+    /// Takes the node down, and keeps it from starting in its directory again. Returns `false` if it has no directory.
+    pub(crate) fn condemn(&self, reason: &str) -> bool {
+        self.disk.as_ref().map(|disk| (self.report)(Finding::Stale(disk.condemn(reason)))).is_some()
     }
 
     /// Creates the cluster's lineage if that is this node's task. Returns the lineage of a founded cluster.

@@ -49,6 +49,8 @@ struct State {
     is_dirty: bool,
     /// The number of written records at the last tick.
     ticked_at: u64,
+    /// Whether a peer may have stored a mark of this boot.
+    has_met_peer: bool,
     /// The origin in the directory.
     origin: Origin,
 }
@@ -83,7 +85,14 @@ impl Disk {
         };
         let durable = identity.begin(boot);
         data_dir::replace(directory, FILE, &identity.to_string())?;
-        let state = Mutex::new(State { identity, durable, is_dirty: false, ticked_at: 0, origin });
+        let state = Mutex::new(State {
+            identity,
+            durable,
+            is_dirty: false,
+            ticked_at: 0,
+            has_met_peer: false,
+            origin,
+        });
         Ok(Self {
             directory: directory.to_owned(),
             state,
@@ -168,19 +177,27 @@ impl Disk {
         may_return: bool,
     ) -> Result<bool, OpenError> {
         let mut state = lock(&self.state);
-        let verdict = state.identity.judge(marks, may_return);
-        if let (Verdict::Stale(seen), None) = (verdict, &state.identity.stale) {
-            state.identity.stale = Some(format!("{peer} has seen {seen}"));
-            state.is_dirty = true;
-        }
-        match &state.identity.stale {
-            None => Ok(verdict == Verdict::Replacement),
-            Some(reason) => Err(OpenError::Corrupt {
-                place: self.directory.display().to_string(),
-                problem: format!(
-                    "this is an old copy of the node's directory ({reason}): {REMEDY}"
-                ),
-            }),
+        let reason = match (state.identity.judge(marks, may_return), &state.identity.stale) {
+            (_, Some(reason)) => reason.clone(),
+            (Verdict::Stale(seen), None) => format!("{peer} has seen {seen}"),
+            (verdict, None) => {
+                state.has_met_peer = true;
+                return Ok(verdict == Verdict::Replacement);
+            }
+        };
+        drop(state);
+        Err(self.condemn(&reason))
+    }
+
+    /// Records that the disk must not be used again, and returns the error for its node. The record becomes durable
+    /// with the next [`save`](Self::save).
+    pub(crate) fn condemn(&self, reason: &str) -> OpenError {
+        let state = &mut *lock(&self.state);
+        state.is_dirty |= state.identity.stale.is_none();
+        let reason = state.identity.stale.get_or_insert_with(|| reason.to_owned());
+        OpenError::Corrupt {
+            place: self.directory.display().to_string(),
+            problem: format!("this is an old copy of the node's directory ({reason}): {REMEDY}"),
         }
     }
 
@@ -200,10 +217,11 @@ impl Disk {
             let mut state = lock(&self.state);
             let written = self.written.load(Ordering::Relaxed);
             let has_written = std::mem::replace(&mut state.ticked_at, written) != written;
-            if !std::mem::take(&mut state.is_dirty) && !has_written {
+            let ticks = state.has_met_peer && (has_written || state.durable.is_first());
+            if !std::mem::take(&mut state.is_dirty) && !has_written && !ticks {
                 return Ok(None);
             }
-            let mark = has_written.then(|| state.identity.tick()).flatten();
+            let mark = ticks.then(|| state.identity.tick()).flatten();
             (state.identity.to_string(), mark)
         };
         let saved =

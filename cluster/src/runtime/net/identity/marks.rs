@@ -1,8 +1,8 @@
 //! The durable identity of a node's disk, and the node's record of its peers' disks.
 //!
 //! A disk gets a random id when a node first starts on it. Each start appends a *boot* to the disk's history. A boot has
-//! a counter, the *tick*, that advances about once a second while the node writes. The disk id, the boot and the tick
-//! together are a [`Mark`]: a point in the history of one disk.
+//! a counter, the *tick*. It advances when the node has met its first peer, and then about once a second while the node
+//! writes. The disk id, the boot and the tick together are a [`Mark`]: a point in the history of one disk.
 //!
 //! A node makes each mark durable before it announces it, and its peers store the latest mark that they have received.
 //! When two nodes connect, each sends the marks that it has stored for the other. A node whose history lacks such a mark
@@ -27,7 +27,8 @@ use super::boot::BootId;
 use crate::NodeId;
 use crate::net::id::Incarnation;
 
-/// The number of boots kept in the history. A mark that is older than all of them is accepted.
+/// The number of boots that the history keeps with a tick, and again without one. A node that keeps failing before it
+/// meets a peer therefore does not erase its history. A mark of a boot that may have been dropped is accepted.
 const BOOTS_MAX: usize = 256;
 /// The number of disks remembered for each peer.
 pub(crate) const DISKS_MAX: usize = 6;
@@ -41,6 +42,11 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
+    /// Returns `true` if the boot has not ticked yet.
+    pub(crate) fn is_first(&self) -> bool {
+        self.tick == 0
+    }
+
     /// Returns whether `marks` include a mark of the same disk, or `None` if there are no marks.
     pub(crate) fn is_among(&self, marks: &[Self]) -> Option<bool> {
         (!marks.is_empty()).then(|| marks.iter().any(|mark| mark.disk == self.disk))
@@ -79,9 +85,17 @@ impl Identity {
 
     /// Appends a boot to the history, and returns its first mark.
     pub(crate) fn begin(&mut self, boot: BootId) -> Mark {
-        self.boots.drain(..self.boots.len().saturating_sub(BOOTS_MAX - 1));
+        for has_ticked in [false, true] {
+            let surplus = Vec::from_iter(self.boots_of(has_ticked).rev().skip(BOOTS_MAX - 1));
+            self.boots.retain(|it| !surplus.contains(&it.0));
+        }
         self.boots.push((boot, 0));
         Mark { disk: self.disk, boot, tick: 0 }
+    }
+
+    /// Returns the boots with or without a tick, oldest first.
+    fn boots_of(&self, has_ticked: bool) -> impl DoubleEndedIterator<Item = BootId> {
+        self.boots.iter().filter(move |it| (it.1 > 0) == has_ticked).map(|it| it.0)
     }
 
     /// Advances the tick of the current boot, and returns the new mark.
@@ -131,10 +145,18 @@ impl Identity {
 
     /// Returns whether the history includes `mark`.
     pub(crate) fn has_reached(&self, mark: &Mark) -> bool {
-        let is_forgotten =
-            self.boots.len() == BOOTS_MAX && mark.boot.incarnation < self.boots[0].0.incarnation;
-        is_forgotten
-            || self.boots.iter().any(|&(boot, tick)| boot == mark.boot && tick >= mark.tick)
+        if let Some(&(_, tick)) = self.boots.iter().find(|it| it.0 == mark.boot) {
+            return tick >= mark.tick;
+        }
+        let precedes =
+            |has_ticked| self.boots_of(has_ticked).all(|it| mark.boot.incarnation < it.incarnation);
+        let may_lack_first = mark.is_first() && self.boots_of(false).count() >= BOOTS_MAX - 1;
+        // Release 7e28fff has one limit for both kinds of boots.
+        self.boots.len() >= BOOTS_MAX
+            && match self.boots_of(true).next() {
+                Some(_) => precedes(true) || may_lack_first && precedes(false),
+                None => precedes(false),
+            }
     }
 
     /// Applies one line of the file. Returns `None` if it is malformed.
@@ -225,6 +247,25 @@ mod tests {
     }
 
     #[test]
+    fn starts_without_a_peer_do_not_erase_the_history() {
+        let mut original = Identity::new(7, true);
+        original.begin(boot(1, 10));
+        original.tick();
+        let mut copy = original.clone();
+        let seen = [original.tick().unwrap()];
+        let brief = [original.begin(boot(2, 20))];
+        original.begin(boot(3, 30));
+        let later = [original.tick().unwrap()];
+        for incarnation in 4..4 * BOOTS_MAX as u64 {
+            copy.begin(boot(incarnation, 1));
+            original.begin(boot(incarnation, 2));
+            assert!(is_stale(&copy, &seen) && is_stale(&copy, &later));
+            assert!([seen, brief, later].iter().all(|it| !is_stale(&original, it)));
+        }
+        assert_eq!(copy.boots.len(), BOOTS_MAX + 1);
+    }
+
+    #[test]
     fn disk_copy_of_a_running_node_is_stale_once_the_original_advances() {
         let mut original = Identity::new(7, true);
         let first = original.begin(boot(1, 10));
@@ -236,13 +277,17 @@ mod tests {
 
     #[test]
     fn a_node_is_accepted_by_a_peer_that_has_missed_more_boots_than_the_history_keeps() {
-        let mut identity = Identity::new(7, true);
-        let seen = [identity.begin(boot(1, 1))];
-        for incarnation in 2..1_000 {
-            identity.begin(boot(incarnation, incarnation));
-            assert_eq!(identity.judge(&seen, false), Verdict::Current);
+        for ticks in [0, 1] {
+            let mut identity = Identity::new(7, true);
+            let first = identity.begin(boot(1, 1));
+            let seen = [(0..ticks).fold(first, |_, _| identity.tick().unwrap())];
+            for incarnation in 2..1_000 {
+                identity.begin(boot(incarnation, incarnation));
+                assert_eq!(identity.judge(&seen, false), Verdict::Current);
+                (0..ticks).for_each(|_| _ = identity.tick());
+            }
+            assert_eq!(identity.boots.len(), BOOTS_MAX);
         }
-        assert_eq!(identity.boots.len(), BOOTS_MAX);
     }
 
     #[test]

@@ -80,6 +80,10 @@ impl Origin {
         if let Self::Founded(lineage) = self { Some(lineage) } else { None }
     }
 
+    pub(crate) fn is_undecided(self) -> bool {
+        matches!(self, Self::Undecided { .. })
+    }
+
     pub(crate) fn has_lineage(self) -> bool {
         matches!(self, Self::Founded(_) | Self::Restored(_))
     }
@@ -153,7 +157,8 @@ impl FromStr for OriginFile {
 pub(crate) enum Answer {
     /// Nothing that belongs to this cluster has replied.
     Absent,
-    /// A node of a cluster with this name has replied, but does not list this node or has another id.
+    /// A node of a cluster with this name has replied, but does not list this node, has another id, or has data and
+    /// other settings.
     Objects,
     /// The peer has accepted this node, but [cannot store a lineage](Contact::is_current).
     Outdated,
@@ -189,6 +194,10 @@ impl Survey {
         self.objectors.remove(&peer);
     }
 
+    pub(crate) fn has_objection(&self, peer: NodeId) -> bool {
+        self.objectors.contains(&peer)
+    }
+
     fn answers(
         &self,
         here: NodeId,
@@ -202,7 +211,7 @@ impl Survey {
         !self.is_spare
             && members
                 .others(here)
-                .all(|it| self.latest.contains_key(&it) && !self.objectors.contains(&it))
+                .all(|it| self.latest.contains_key(&it) && !self.has_objection(it))
     }
 
     /// Returns `true` if `here`, which has no lineage, must create the lineage of its cluster. If the cluster had one,

@@ -13,6 +13,8 @@ use crate::{InvalidConfig, Members, NodeId};
 
 /// The maximum number of entries, including those of forgotten nodes.
 const ENTRIES_MAX: usize = 4 * Members::MAX;
+/// A recovery raises the versions of the lost nodes by more than this. No series of ordinary changes does.
+pub(crate) const RECOVERY_LEAP: u64 = 1 << 20;
 
 /// The entry of a node. The order of the fields determines which of two concurrent changes wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,6 +79,11 @@ impl Roster {
     /// Returns the version of the entry of `id`, or 0 if there is no entry.
     pub(crate) fn version(&self, id: NodeId) -> u64 {
         self.get(id).map_or(0, |entry| entry.version)
+    }
+
+    /// Returns `true` if a recovery has declared `id` lost since its entry had `version`. The id may be in use again.
+    pub(crate) fn has_lost_since(&self, id: NodeId, version: u64) -> bool {
+        self.version(id).saturating_sub(version) > RECOVERY_LEAP
     }
 
     /// Returns the ids of the nodes. The local node `here` is included even if it is forgotten.

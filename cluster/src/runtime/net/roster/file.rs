@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::str::FromStr;
 
-use super::entries::{Entry, Roster};
+use super::entries::{Entry, RECOVERY_LEAP, Roster};
 use crate::NodeId;
 use crate::net::identity::data_dir::{self, DataDir, DataDirError};
 use crate::net::mutants::{Bug, Planted};
@@ -140,8 +140,8 @@ impl RosterFile {
 /// Makes the stopped node in `directory` forget every node except `survivors`, and calls `recover` to do the same in the
 /// protocol's records. `nodes` must include all nodes that the cluster was founded with.
 ///
-/// The other survivors learn of this when they connect. So does a lost node that returns, which then stops communicating
-/// with the other lost nodes. If the lost nodes still serve when the node next starts, the node refuses to start.
+/// The other survivors learn of this when they connect. So does a lost node that returns, which then goes down, and
+/// refuses to start in its directory again. If the lost nodes still serve when the node next starts, the node refuses to start.
 ///
 /// # Errors
 /// Fails without effect if the directory is in use or cannot be read, and with the error of `recover`.
@@ -156,7 +156,7 @@ pub fn forget_lost<T, E: From<DataDirError>>(
     let before = data_dir::read(directory, LOST_FILE, LENGTH_MAX)?;
     let roster = RosterFile::read(directory)?.unwrap_or_default().roster();
     // The lost nodes may have made changes that no survivor has received. The time exceeds their versions.
-    let now = platform::unix_time().as_secs();
+    let leap = platform::unix_time().as_secs().max(2 * RECOVERY_LEAP);
     let mut lost = RosterFile::default();
     for id in roster
         .entries()
@@ -166,7 +166,7 @@ pub fn forget_lost<T, E: From<DataDirError>>(
     {
         let address =
             roster.get(id).map_or(SocketAddr::from(([0; 4], 0)).into(), |it| it.address.clone());
-        let version = roster.version(id).saturating_add(now).max(1);
+        let version = roster.version(id).saturating_add(leap);
         lost.changes.insert(id, Entry { version, is_forgotten: true, address });
     }
     // If the process dies before `recover` is done, the survivors wait for a majority, and the operator tries again.

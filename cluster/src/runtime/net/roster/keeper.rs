@@ -31,11 +31,13 @@ pub(crate) struct Keeper {
     stored: Roster,
     /// The changes that each peer is known to have stored.
     received: BTreeMap<NodeId, Roster>,
+    /// Whether the node may have data. A node that starts empty receives the roster before its first message.
+    pub(crate) has_data: bool,
 }
 
 impl Keeper {
-    pub(crate) fn new(here: NodeId, stored: Roster) -> Self {
-        Self { here, stored, received: BTreeMap::new() }
+    pub(crate) fn new(here: NodeId, stored: Roster, has_data: bool) -> Self {
+        Self { here, stored, received: BTreeMap::new(), has_data }
     }
 
     pub(crate) fn stored(&self) -> &Roster {
@@ -50,6 +52,12 @@ impl Keeper {
     /// Returns the roster with all changes that peers have sent.
     pub(crate) fn merged(&self) -> Roster {
         self.received.values().fold(self.stored.clone(), Roster::merged)
+    }
+
+    /// Returns `true` if a peer has shown that a recovery continues without this node's data. Its log may contradict
+    /// that of the survivors, and it may form a majority with the other lost nodes.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.has_data && self.merged().has_lost_since(self.here, self.stored.version(self.here))
     }
 
     pub(crate) fn on_stored(&mut self, roster: Roster) {
@@ -141,7 +149,7 @@ mod tests {
 
     fn keeper(nodes: usize) -> Keeper {
         let nodes = (1..).take(nodes).map(|id| (NodeId::new(id), at(id)));
-        Keeper::new(NodeId::new(1), Roster::configured(nodes))
+        Keeper::new(NodeId::new(1), Roster::configured(nodes), true)
     }
 
     /// `links` has a letter per peer: `o`pen, `c`alling or `b`oth, and `O`pen or `D`own with an earlier release.

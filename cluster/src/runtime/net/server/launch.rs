@@ -123,7 +123,9 @@ impl Launch {
         } = startup;
         let Claim { boot_id, directory, .. } = claim;
         let (here, (data_dir, disk)) = (setup.here, directory.unzip());
+        let has_data = disk.as_ref().is_some_and(|it| !it.origin().is_undecided());
         let reception = Reception {
+            has_message: AtomicBool::new(false),
             here,
             boot_id,
             peers: Arc::clone(&state.peers),
@@ -140,7 +142,7 @@ impl Launch {
         };
         let edited = std::mem::take(&mut file.edited);
         let keeper = RosterKeeper {
-            keeper: Keeper::new(here, file.roster()),
+            keeper: Keeper::new(here, file.roster(), has_data),
             server: Arc::clone(&state),
             protocol,
             file,

@@ -93,17 +93,14 @@ impl PeerLink {
 
     /// Sends the roster's `changes` now, and at the start of each later connection.
     pub(crate) fn share(&self, changes: Roster) {
-        *lock(&self.changes) = changes;
-        self.send_changes();
+        let mut shared = lock(&self.changes);
+        *shared = changes;
+        lock(&self.connection).iter().for_each(|it| self.send_changes(&shared, it));
     }
 
-    fn send_changes(&self) {
-        let changes = lock(&self.changes);
-        if let Some(connection) = &*lock(&self.connection)
-            && changes.has_changes()
-            && !self.is_outdated()
-        {
-            connection.send_or_fail(Kind::Roster, &*changes);
+    fn send_changes(&self, changes: &Roster, connection: &Connection) {
+        if changes.has_changes() && !self.is_outdated() {
+            connection.send_or_fail(Kind::Roster, changes);
         }
     }
 
@@ -184,8 +181,11 @@ impl ConnectorEvents for PeerLink {
     }
 
     fn on_open(&self, connection: &Arc<Connection>) {
+        let changes = lock(&self.changes);
+        // The changes precede all messages.
+        self.send_changes(&changes, connection);
         *lock(&self.connection) = Some(Arc::clone(connection));
-        self.send_changes();
+        drop(changes);
         self.admission.disk().into_iter().for_each(|disk| self.announce(disk.mark()));
     }
 
@@ -209,7 +209,7 @@ impl ConnectorEvents for PeerLink {
             ConnectionError::Refused(Refused { reason: Reason::Stranger | Reason::Address, .. })
         );
         self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
-        if objects && !Planted::ambient().is(Bug::FoundsUnasked) {
+        if self.admission.has_objection(self.to) && !Planted::ambient().is(Bug::FoundsUnasked) {
             (self.tell)(News::Refused(self.to));
         }
     }

@@ -1,6 +1,7 @@
 //! Handles the frames that arrive on a server's inbound connections.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::Sender;
 
@@ -44,6 +45,8 @@ pub(crate) struct Reception {
     pub(crate) answers: Arc<Unsent>,
     pub(crate) net: Arc<NetContext>,
     pub(crate) budgets: ClientBudgets,
+    /// Whether a peer's message has arrived.
+    pub(crate) has_message: AtomicBool,
 }
 
 impl Reception {
@@ -74,10 +77,13 @@ impl Reception {
         };
         let is_current = theirs.as_ref().is_some_and(Declaration::is_current);
         let is_empty = is_current && theirs.as_ref().is_some_and(Declaration::is_undecided);
-        // A forgotten peer with data receives the roster before its refusal, so that it also drops the other forgotten
-        // nodes.
+        // A forgotten or lost peer with data receives the roster before its refusal, so that it stops serving.
         let dismisses = is_current && !is_empty && !self.planted.is(Bug::FoundsUnasked);
-        let is_dismissed = |id| dismisses && roster.is_forgotten(id) && !was_added(id);
+        let is_dismissed = |id| {
+            dismisses
+                && (roster.is_forgotten(id) && !was_added(id)
+                    || roster.has_lost_since(id, listed_at))
+        };
         let is_peer = |id| {
             if let Some(unlisted) = &self.unlisted
                 && !is_empty
@@ -91,14 +97,28 @@ impl Reception {
         };
         hello.check((cluster, pattern), is_peer, self.here)?;
         connection.limit(hello.frame_max);
+        let welcome = |declaration| {
+            let welcome = Welcome { boot_id: self.boot_id, frame_max: limits.frame_max };
+            let extension =
+                Extension { node: Some(self.here), declaration, ..Extension::default() };
+            handshake::send(connection, Kind::Welcome, &welcome, is_extended.then_some(extension))
+        };
         let declaration;
         let state = match hello.initiator {
             Initiator::Node { id, boot_id } => {
                 connection.is_for(&cluster.host_of(id))?;
                 if is_dismissed(id) {
                     self.admission.compare_origins(id, theirs.as_ref(), None)?;
-                    declaration = self.admission.declare(id).map(Declaration::without_marks);
+                    let own = self.admission.declare(id).zip(theirs);
+                    declaration = own.map(|(own, theirs)| own.for_dismissed(theirs));
                 } else {
+                    // The welcome shows an empty peer whether this node has data, which a refusal would not.
+                    if let Some(theirs) = theirs.as_ref().filter(|_| is_empty)
+                        && let Err(refusal) = self.admission.compare_settings(id, theirs)
+                    {
+                        welcome(self.admission.declare(id))?;
+                        return Err(refusal.into());
+                    }
                     // An empty node or a replaced machine at a former address would displace the node at the listed
                     // address. A replacement is admitted when this node connects to it.
                     let link = self.peers.latest().link(id);
@@ -147,10 +167,7 @@ impl Reception {
                 Party::Client(Session::new(connection, profile, budgets, answers, net))
             }
         };
-        let (boot_id, frame_max) = (self.boot_id, limits.frame_max);
-        let extension = Extension { node: Some(self.here), declaration, ..Extension::default() };
-        let extension = is_extended.then_some(extension);
-        handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, extension)?;
+        welcome(declaration)?;
         match &state {
             Party::Client(client) => client.send_roster(roster),
             // This node's own connection leads to the listed address, where this process may not run.
@@ -161,8 +178,14 @@ impl Reception {
         }
         match state {
             Party::Peer(id) if is_dismissed(id) => {
-                let detail =
-                    format!("{id} was forgotten: stop it, or add it again with `members add`");
+                let detail = match roster.has_lost_since(id, listed_at) {
+                    true => format!(
+                        "a recovery has declared {id} lost: start it with an empty directory and `--join`"
+                    ),
+                    false => {
+                        format!("{id} was forgotten: stop it, or add it again with `members add`")
+                    }
+                };
                 Err(Refused::new(Reason::Stranger, detail).into())
             }
             state => Ok(state),
@@ -181,7 +204,12 @@ impl Reception {
             {
                 return Ok(());
             }
-            Kind::Message => {}
+            Kind::Message if self.has_message.load(Ordering::Relaxed) => {}
+            Kind::Message => {
+                self.has_message.store(true, Ordering::Relaxed);
+                // The server may be stopping.
+                let _ = self.roster_tasks.send(RosterTask::FirstMessage);
+            }
             Kind::Lineage => return self.admission.observe_lineage(from, frame::read(frame.body)?),
             Kind::Mark => {
                 self.admission.observe(from, frame::read(frame.body)?);

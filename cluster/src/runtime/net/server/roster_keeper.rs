@@ -51,8 +51,16 @@ impl RosterKeeper {
                 Ok(RosterTask::Change(change, reply)) => {
                     reply(self.change(&change).unwrap_or_else(|refusal| refusal));
                 }
+                Ok(RosterTask::FirstMessage) => self.keeper.has_data = true,
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(RosterTask::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+            }
+            // The roster stays as it is, so that the operator can still recover from this directory.
+            if self.keeper.is_lost()
+                && !self.planted.is(Bug::KeepsLostNodes)
+                && self.server.admission.condemn("a recovery has since declared this node lost")
+            {
+                continue;
             }
             let adopted = self.adopt(self.keeper.merged());
             if let Some(error) = adopted.as_ref().err().filter(|_| !has_failed) {

@@ -16,6 +16,8 @@ pub(crate) enum RosterTask {
     Merge(NodeId, Roster, Share),
     /// A client has requested a change.
     Change(RosterChange, Box<dyn FnOnce(ChangeReply) + Send>),
+    /// A peer's message has arrived for the first time since the start.
+    FirstMessage,
     Stop,
 }
 
