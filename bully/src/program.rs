@@ -209,6 +209,10 @@ fn status(cluster: &ClusterArgs) -> anyhow::Result<()> {
         rows.push([id.to_string(), at.to_string(), says, epoch]);
     }
     print(table(["node", "address", "says", "epoch"], &rows))?;
+    anyhow::ensure!(
+        health.iter().filter(|it| **it == Ok(true)).count() < 2,
+        "several nodes lead: unless the leader has just changed, compare their options and `voters`"
+    );
     Unhealthy::check(&health).context("no node leads")
 }
 

@@ -92,7 +92,10 @@ impl LayoutManager {
             ));
         }
         if let Some(stranger) = nodes.iter().find(|&node| !env.members.contains(node)) {
-            return Err(format!("{stranger} is not in the node list of {}", env.id));
+            return Err(format!(
+                "{stranger} is not in the node list of {}: check the id, or add the node first",
+                env.id
+            ));
         }
         if let Some(node) = nodes.iter().find(|&it| is_unlocated(env.config.datacentres(), it)) {
             return Err(format!(

@@ -27,7 +27,10 @@ fn check_unused(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
     let layouts = layouts_of_majority(cluster, node)?;
     let number = layouts.iter().map(|layout| layout.number).max();
     for layout in layouts.iter().filter(|layout| Some(layout.number) == number) {
-        anyhow::ensure!(!layout.is_changing, "a layout change is in progress; nothing was done");
+        anyhow::ensure!(
+            !layout.is_changing,
+            "a layout change is in progress: wait for it, or run `quorum layout --abort`; nothing was done"
+        );
         anyhow::ensure!(
             !layout.nodes.iter().any(|holder| holder.node == node && holder.holds > 0.0),
             "{node} holds data: run `quorum layout` without it first; nothing was done"
