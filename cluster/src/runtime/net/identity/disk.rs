@@ -293,6 +293,9 @@ mod tests {
         let disk = Disk::boot(directory.path(), boot, true).expect("it boots");
         let old = fs::read(&file).expect("an identity");
         disk.note_write();
+        assert_eq!(disk.save().expect("it is saved"), None, "no peer has seen this boot");
+        disk.judge(NodeId::new(2), &[], false).expect("the peer knows no other disk");
+        disk.note_write();
         assert_eq!(disk.save().expect("it is saved"), Some(disk.mark()));
 
         fs::write(&file, &old).expect("it is replaced");
