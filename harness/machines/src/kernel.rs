@@ -257,7 +257,11 @@ impl Kernel for Calls {
         let parts = name.strip_prefix("db-").and_then(|rest| rest.split_once(':'));
         let found =
             parts.and_then(|(machine, port)| Some((ip(machine.parse().ok()?), port.parse().ok()?)));
-        Ok(vec![found.ok_or(ErrorKind::NotFound)?.into()])
+        let (own, port) = found.ok_or(ErrorKind::NotFound)?;
+        // In half of the runs, other machines first find an address that refuses them, as if the name also had an IPv6 address.
+        let is_remote = own != ip(self.shared.lock().state.processes[self.pid].machine);
+        let refusing = (is_remote && self.shared.seed % 2 == 1).then_some((own, 1).into());
+        Ok(refusing.into_iter().chain([(own, port).into()]).collect())
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<Fd> {

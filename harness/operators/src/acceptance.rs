@@ -70,6 +70,7 @@ fn tests(site: &Site) -> Vec<Test> {
         ),
         (1, ("a stalled disk is handled wrongly", disks::check_stall)),
         (1, ("a lost disk is handled wrongly", disks::check)),
+        (1, ("a damaged log is handled wrongly", disks::check_damage)),
         (
             is_raft + 2 * is_raft * has_redis,
             ("a pause of followers is handled wrongly", map::check),
@@ -206,6 +207,22 @@ fn judge(command: &str, ended: crate::site::Outcome, code: u8, texts: &[&str]) -
         "`{command}` ends with {exit:?} and prints {output:?}, expected the code {code} and {texts:?}"
     );
     Ok(output)
+}
+
+/// Calls `work` on `count` threads, with the number of each thread. Returns the first error.
+fn in_threads(
+    site: &Arc<Site>,
+    count: u64,
+    work: impl Fn(&Site, u64) -> Outcome + Clone + Send + 'static,
+) -> Outcome {
+    let start = |number| {
+        let (site, work) = (Arc::clone(site), work.clone());
+        platform::thread::spawn("tester", Box::new(move || work(&site, number)))
+    };
+    let threads = (0..count).map(start).collect::<Result<Vec<_>, _>>()?;
+    threads
+        .into_iter()
+        .try_for_each(|it| it.join().unwrap_or_else(|it| std::panic::resume_unwind(it)))
 }
 
 /// Returns the cells of the row of a table whose first cell is `name`.

@@ -193,6 +193,8 @@ impl Run {
                 match self.subject.poll(deadline) {
                     Some(completion) if completion.request == request => break completion.outcome,
                     Some(_) => {}
+                    // The poll has stopped before a message, but no more faults strike.
+                    None if self.subject.stopped_at().is_some() => {}
                     None => return Err(format!("no answer within {LOG_TIMEOUT:?}")),
                 }
             };

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use machines::{Exit, Tree};
+use machines::{Exit, Process, Tree};
 use platform::thread::sleep;
 
 use super::{Outcome, Tester, same};
 use crate::clients::{self, Connection};
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, SECOND};
+use crate::site::{DATA, HostId, Id, SECOND, Site, option};
 
 const STALL: Duration = Duration::from_secs(20);
 
@@ -20,14 +20,8 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         return Ok(());
     }
     let (machine, journal) = (site.machine(host), format!("{DATA}/journal"));
-    let Some(Tree::Directory(files)) = machine.copy(&journal) else {
-        bail!("{journal} is missing")
-    };
-    let is_segment =
-        |name: &&str| name.strip_prefix("segment-").is_some_and(|it| it.parse::<u64>().is_ok());
-    let segment =
-        files.keys().filter_map(|it| it.to_str()).rfind(is_segment).context("no segment")?;
-    let paths = [format!("{journal}/{segment}"), format!("{DATA}/passport"), journal];
+    let segment = newest_segment(&site, host)?;
+    let paths = [segment, format!("{DATA}/passport"), journal];
     let path = &paths[tester.rng.index(paths.len())];
     // A tool that restores files replaces them with copies.
     let copy = machine.copy(path).filter(|_| tester.rng.below(2) == 0);
@@ -52,8 +46,64 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         check_wait(tester, id, host)?;
     }
     if site.host(host, |it| it.process.is_none()) {
-        site.start(host, &site.joining_line(id, host));
+        rejoin(&site, id, host);
     }
+    tester.start(&[])?;
+    clients::audit(&site).map_err(anyhow::Error::msg)
+}
+
+/// Starts the empty node `id` with `--join`. It keeps its priorities, which its peers have too.
+fn rejoin(site: &Site, id: Id, host: HostId) {
+    let (old, new) = (site.host(host, |it| it.line.clone()), site.joining_line(id, host));
+    match [&old, &new].map(|line| option(line, "--priorities")) {
+        [Some(kept), Some(drawn)] => site.start(host, &new.replace(drawn, kept)),
+        _ => site.start(host, &new),
+    }
+}
+
+/// Returns the path of the segment to which the node on `host` appends.
+fn newest_segment(site: &Site, host: HostId) -> Outcome<String> {
+    let journal = format!("{DATA}/journal");
+    let Some(Tree::Directory(files)) = site.machine(host).copy(&journal) else {
+        bail!("{journal} is missing")
+    };
+    let is_segment =
+        |name: &&str| name.strip_prefix("segment-").is_some_and(|it| it.parse::<u64>().is_ok());
+    let segment = files.keys().filter_map(|it| it.to_str()).rfind(is_segment);
+    Ok(format!("{journal}/{}", segment.context("no segment")?))
+}
+
+/// "A damaged log": takes a node down, and deletes its newest segment or its whole log. It must not serve as if it had
+/// lost nothing.
+pub(super) fn check_damage(tester: &mut Tester) -> Outcome {
+    let (site, (id, host)) = (tester.site.clone(), tester.any_member());
+    if site.members().len() < 3 {
+        return Ok(());
+    }
+    if tester.rng.below(2) == 0 {
+        site.note(format_args!("# fault: db-{host} crashes"));
+        site.host(host, |it| it.process.as_ref().map(Process::kill));
+    }
+    site.stop(host);
+    let (segment, is_whole) = (newest_segment(&site, host)?, tester.rng.below(3) == 0);
+    let path = if is_whole { format!("{DATA}/journal") } else { segment };
+    site.note(format_args!("# fault: {path} on db-{host} is deleted"));
+    site.machine(host).put(&path, None);
+    let (start, line) = (site.world.elapsed(), site.host(host, |it| it.line.clone()));
+    site.typed(host, format_args!("{} run {line}", site.program));
+    let process = site.spawn_node(&site.machine(host), &line);
+    let exit = process.wait(5 * SECOND);
+    process.kill();
+    match is_whole {
+        true => tester.expect_log(host, start, "there is no journal: starting empty", 1)?,
+        false => ensure!(
+            matches!(exit, Some(Exit::Code(1..))) && process.output().contains("lost disk"),
+            "without its newest segment, n{id} ends with {exit:?}: {}",
+            process.output()
+        ),
+    }
+    site.empty(host);
+    rejoin(&site, id, host);
     tester.start(&[])?;
     clients::audit(&site).map_err(anyhow::Error::msg)
 }

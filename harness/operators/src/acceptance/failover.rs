@@ -47,6 +47,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     let client =
         Application::start(&site, move |site| keep_calling(site, rng, &stops, pause_max, absence));
     sleep(SECOND);
+    let burst = (absence == Absence::Stop).then(|| start_burst(tester));
     let (start, process) =
         (site.world.elapsed(), site.host(host, |it| it.process.clone()).context("no process")?);
     let (has_led, elections) =
@@ -66,6 +67,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         Absence::Hang => process.set_frozen(true),
     }
     sleep(4 * SECOND);
+    burst.map(Application::finish).transpose().with_context(|| format!("while n{id} stops"))?;
     is_over.store(true, Ordering::Relaxed);
     client.finish().with_context(|| format!("after {absence:?} of n{id}"))?;
     for (before, after) in elections.into_iter().zip(election_counts(&site, host)) {
@@ -83,6 +85,23 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         super::same("the warnings after a planned restart", log, [""; 0])?;
     }
     tester.start(&[])
+}
+
+/// Keeps several calls in flight from now on, for as long as a node needs to stop. None of them may fail.
+fn start_burst(tester: &mut Tester) -> Application {
+    let (name, end) = (tester.rng.next(), tester.site.world.elapsed() + SECOND / 2);
+    let burst = Application::start(&tester.site, move |site| {
+        let connection = Arc::new(Connection::open(site, &site.contacts(0))?);
+        super::in_threads(site, 4, move |site, thread| {
+            let mut numbers = (0..).take_while(|_| site.world.elapsed() < end);
+            numbers.try_for_each(|number: u32| {
+                sleep(SECOND / 500);
+                connection.touch(site, &format!("burst-{name:x}-{thread}-{}", number % 4), 1)
+            })
+        })
+    });
+    sleep(SECOND / 4);
+    burst
 }
 
 /// Returns the counters that every election raises, summed over the members other than the one on `absent`.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
-use platform::thread;
+use machines::Tree;
 
-use super::{Outcome, Tester, same};
+use super::{Outcome, Tester, in_threads, same};
 use crate::clients::{Application, Connection};
 use crate::program::Program;
-use crate::site::{DATA, SECOND};
+use crate::site::{DATA, HostId, SECOND};
 
 const THREADS: u64 = 6;
 const ROUNDS: u64 = 60;
@@ -42,17 +42,11 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     tester.apply(|site, mut rng| {
         let (connection, name) = (Arc::new(Connection::open(site, &site.contacts(0))?), rng.next());
         connection.touch(site, &format!("load-{name:x}"), 1)?;
-        let start = |number| {
-            let (site, connection) = (Arc::clone(site), Arc::clone(&connection));
+        let begun = platform::now();
+        in_threads(site, THREADS, move |site, number| {
             let key = format!("load-{name:x}-{number}");
-            let work = move || (0..ROUNDS).try_for_each(|_| connection.touch(&site, &key, WIDTH));
-            thread::spawn("load", Box::new(work))
-        };
-        let (begun, threads) =
-            (platform::now(), (0..THREADS).map(start).collect::<Result<Vec<_>, _>>()?);
-        threads
-            .into_iter()
-            .try_for_each(|it| it.join().unwrap_or_else(|it| std::panic::resume_unwind(it)))?;
+            (0..ROUNDS).try_for_each(|_| connection.touch(site, &key, WIDTH))
+        })?;
         let mean = platform::since(begun) / ROUNDS as u32;
         ensure!(mean < SECOND / 4, "a call takes {mean:?} on average");
         Ok(())
@@ -75,6 +69,11 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             (0..SNAPSHOT_EVERY_MAX).try_for_each(|_| connection.touch(site, &key, 1))
         });
         trickle.finish()?;
+        if site.options.contains("--disk-storage") {
+            let stored = |&host: &HostId| site.machine(host).copy(&format!("{DATA}/table"));
+            let has_keys = hosts.iter().filter_map(stored).any(|it| contains(&it, b"load-"));
+            ensure!(has_keys, "no value has moved to the on-disk storage");
+        }
         hosts.iter().zip(&sizes).try_for_each(|(&host, &before)| {
             let after = size(host);
             ensure!(
@@ -84,4 +83,13 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             Ok(())
         })
     })
+}
+
+/// Returns `true` if a file in `tree` contains `text`.
+fn contains(tree: &Tree, text: &[u8]) -> bool {
+    match tree {
+        Tree::File(bytes) => bytes.windows(text.len()).any(|it| it == text),
+        Tree::Directory(entries) => entries.values().any(|it| contains(it, text)),
+        _ => false,
+    }
 }

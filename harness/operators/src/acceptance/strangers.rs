@@ -1,5 +1,6 @@
 //! Checks how a node handles connections that are no clients, and certificates that it cannot use.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
@@ -11,12 +12,17 @@ use super::{Outcome, Tester, judge, same};
 use crate::site::{CLUSTER, SECOND, wait};
 use crate::socket::Socket;
 
-/// The first bytes of a load balancer's check, a Redis client, a TLS client and an SSH client.
-const GREETINGS: [&[u8]; 4] = [
-    b"GET / HTTP/1.1\r\nHost: maps\r\n\r\n",
-    b"*2\r\n$4\r\nPING\r\n$5\r\nhello\r\n",
-    b"\x16\x03\x01\x00\x10\x01\x00\x00\x0c\x03\x03aaaaaaaaaa",
-    b"SSH-2.0-OpenSSH_9.2p1 Debian\r\n",
+/// The first bytes of a load balancer's check, a Redis client, a TLS client, an SSH client, a node of a future protocol
+/// and three damaged frames. Each has the reason for which a node without TLS refuses it.
+const GREETINGS: [(&[u8], &str); 8] = [
+    (b"GET / HTTP/1.1\r\nHost: maps\r\n\r\n", "foreign"),
+    (b"*2\r\n$4\r\nPING\r\n$5\r\nhello\r\n", "foreign"),
+    (b"\x16\x03\x01\x00\x10\x01\x00\x00\x0c\x03\x03aaaaaaaaaa", "foreign"),
+    (b"SSH-2.0-OpenSSH_9.2p1 Debian\r\n", "foreign"),
+    (b"\xc7\x5e\x63\x01\x00\x00\x00\x00checksum", "version"),
+    (b"\xc7\x5e\x04\xff\x00\x00\x00\x00checksum", "garbled"),
+    (b"\xc7\x5e\x04\x01\x00\x00\x00\x01checksum", "too_long"),
+    (b"\xc7\x5e\x04\x01\x00\x00\x00\x00checksum", "garbled"),
 ];
 
 /// Connects like a port scanner. The node must close and count each connection, and warn without flooding its log.
@@ -34,13 +40,16 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     let ([silent, others], start) = (counts(tester)?, site.world.elapsed());
     let (listeners, talkers) = (tester.rng.within(1..=3), tester.rng.within(4..=12));
     site.note(format_args!("# {} strangers connect to db-{host}", listeners + talkers));
-    tester.apply(move |_, mut rng| {
+    let greetings =
+        Vec::from_iter((0..talkers).map(|_| GREETINGS[tester.rng.index(GREETINGS.len())]));
+    let (before, own) = (tester.metrics(host)?, greetings.clone());
+    tester.apply(move |_, _| {
         let (begun, timeout) = (platform::now(), Limits::default().greeting_timeout);
         let connect = |_| Socket::connect(address, begun + SECOND);
         let waiting = (0..listeners).map(connect).collect::<Result<Vec<_>, _>>()?;
-        for _ in 0..talkers {
+        for (greeting, _) in own {
             let mut socket = Socket::connect(address, platform::now() + SECOND)?;
-            socket.send(GREETINGS[rng.index(GREETINGS.len())], platform::now() + SECOND)?;
+            socket.send(greeting, platform::now() + SECOND)?;
             await_end(socket, platform::now() + SECOND).context("another protocol")?;
         }
         for socket in waiting {
@@ -50,8 +59,17 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         Ok(())
     })?;
     same("the refusals", counts(tester)?, [silent + listeners, others + talkers])?;
+    let (after, reasons) =
+        (tester.metrics(host)?, BTreeSet::from_iter(greetings.iter().map(|it| it.1)));
+    for &reason in reasons.iter().filter(|_| !site.has_tls) {
+        let name = format!("cluster_net_refused_{reason}");
+        let sent = greetings.iter().filter(|it| it.1 == reason).count() as u64;
+        same(&name, after.get(&name), Some(before.get(&name).unwrap_or(0) + sent))?;
+    }
     let warnings = tester.log(host, start);
-    ensure!((1..=4).contains(&warnings.len()), "db-{host} logs {warnings:?}");
+    // A node warns once for each reason, including that for the silent connections.
+    let max = if site.has_tls { 4 } else { reasons.len() + 1 };
+    ensure!((1..=max).contains(&warnings.len()), "db-{host} logs {warnings:?}");
     Ok(())
 }
 

@@ -27,15 +27,21 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
         .config(|it| settings.configure(it));
     let builder = if settings.is_durable() { builder.directory(DATA) } else { builder };
     let own = Arc::clone(history);
-    let (shutdown, mut events) = match kind {
+    let mut events = match kind {
         Kind::GroupInMemory | Kind::Group => {
             let mut group = builder.start()?;
             let events = Call::run(follow_events(own, group.events(), |it| (0, it)));
-            let _states =
+            let mut states =
                 Call::run(follow_states(Arc::clone(history), group.leadership(group.members()[0])));
             let handle = group.handle();
-            work(history, &[handle], group.cluster())?;
-            (group.shutdown_async(), events)
+            work(history, std::slice::from_ref(&handle), group.cluster())?;
+            let term = handle.status(group.members()[0]).wait()?.term.get();
+            clients::overload(history, &handle, 8 + limit)?;
+            Call::run(group.shutdown_async()).wait();
+            let last =
+                states.wait_for(SECOND).context("the stream of states outlives the nodes")?;
+            ensure!(last >= term, "the stream of states ends in term {last}, before term {term}");
+            events
         }
         Kind::Servers => {
             return servers::run(
@@ -57,7 +63,8 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             }));
             let handles = Vec::from_iter(groups.ids().filter_map(|id| groups.handle(id)));
             work(history, &handles, groups.cluster())?;
-            (groups.shutdown_async(), events)
+            Call::run(groups.shutdown_async()).wait();
+            events
         }
         Kind::DurableMachine => {
             let (client, mut cluster) = Client::builder("raft", settings.durable())
@@ -68,10 +75,10 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             let _watch = Call::run(clients::follow(Arc::clone(history), client.clone()));
             work(history, std::slice::from_ref(&*client), &mut cluster)?;
             clients::back_up(history, &client)?;
-            (cluster.shutdown_async(), events)
+            Call::run(cluster.shutdown_async()).wait();
+            events
         }
     };
-    Call::run(shutdown).wait();
     let count = events.wait_for(SECOND).context("the stream of events outlives the nodes")?;
     // A single node leads before the subscription begins.
     ensure!(count > 0 || nodes == 1, "an election has caused no event");
@@ -163,10 +170,14 @@ async fn follow_events<E>(
     count
 }
 
-async fn follow_states(history: Arc<History>, mut states: LeadershipChanges) {
+/// Checks the leaders in `states`. Returns the last term with a leader.
+async fn follow_states(history: Arc<History>, mut states: LeadershipChanges) -> u64 {
+    let mut last = 0;
     while let Some(state) = states.next().await {
         if let Some((term, Some(leader))) = state.standing().map(|it| (it.epoch.get(), it.leader)) {
             history.leader(0, term, leader);
+            last = term;
         }
     }
+    last
 }

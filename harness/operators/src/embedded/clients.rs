@@ -3,14 +3,15 @@
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use cluster::Rng;
 use cluster::call::Call;
 use platform::fs;
 use raft::backup::Reader;
 use raft::service::WatchError;
-use raft::{Client, Handle, ReadLevel};
+use raft::{CallError, Client, Handle, ReadLevel};
 
 use super::history::History;
 use super::list::AnyList;
@@ -86,6 +87,23 @@ pub(super) fn audit<S: AnyList>(history: &History, groups: &[Handle<S>]) -> anyh
         }
     }
     Ok(())
+}
+
+/// Starts more reads at once than the healthy `handle` allows. It must refuse the surplus, and then accept calls again.
+pub(super) fn overload<S: AnyList>(
+    history: &History,
+    handle: &Handle<S>,
+    max: usize,
+) -> anyhow::Result<()> {
+    // No other thread runs before this one waits.
+    let mut calls = Vec::from_iter((0..max + 2).map(|_| handle.read(())));
+    let refused = calls.iter_mut().map(|it| it.wait_for(Duration::ZERO));
+    let refused = Vec::from_iter(
+        (0..).zip(refused).filter(|it| it.1 == Some(Err(CallError::Overloaded))).map(|it| it.0),
+    );
+    ensure!(refused == [max, max + 1], "with a limit of {max}, the calls {refused:?} are refused");
+    drop(calls);
+    write(history, 0, handle).map(drop)
 }
 
 /// Follows the list with a watch, and reads it again whenever the watch has fallen behind.
