@@ -31,8 +31,8 @@ use crate::{Config, Error, Event, LockNode, LockTable};
 #[derive(Clone)]
 pub struct ServiceNode {
     pub(super) core: Core<ServiceState>,
-    /// The lookups that are waiting for their read index to be confirmed.
-    lookups: BTreeMap<RequestId, Lookup>,
+    /// The lookups and refusals that are waiting for their read index to be confirmed.
+    lookups: BTreeMap<RequestId, Result<Lookup, Refusal>>,
     /// Invariant: after a flush, set exactly if this node is the leader and has applied all entries of earlier terms.
     subscribers: Option<Subscribers>,
     exports: Exports<ServiceState>,
@@ -92,24 +92,29 @@ impl ServiceNode {
             (RecordRequest::Enable { probed }, _) => {
                 // A member that cannot decode the entry could not follow the log.
                 if !raft.configuration().nodes().is_subset(&probed) {
-                    return refuse(Refusal::NotEnabled);
+                    return self.read(now, id, Err(Refusal::NotEnabled));
                 }
                 self.update(now, id, Update::Enable)
             }
-            _ if !is_enabled => refuse(Refusal::NotEnabled),
+            _ if !is_enabled => self.read(now, id, Err(Refusal::NotEnabled)),
             (RecordRequest::Update(update), _) => self.update(now, id, update),
             (RecordRequest::Lookup(lookup), _) => {
                 if let Err(refusal) = check_lookup(&lookup) {
                     return refuse(refusal);
                 }
-                self.core.raft.read_index(now, id)?;
-                self.lookups.insert(id, lookup);
-                Ok(None)
+                self.read(now, id, Ok(lookup))
             }
             (RecordRequest::Poll { client, cursor }, Some(subscribers)) => {
                 Ok(subscribers.poll(now.monotonic, id, client, cursor))
             }
         }
+    }
+
+    /// Delays the reply until this node has confirmed its leadership. A later leader may have changed or enabled records.
+    fn read(&mut self, now: Now, id: RequestId, lookup: Result<Lookup, Refusal>) -> Accepted {
+        self.core.raft.read_index(now, id)?;
+        self.lookups.insert(id, lookup);
+        Ok(None)
     }
 
     fn update(&mut self, now: Now, id: RequestId, update: Update) -> Accepted {
@@ -167,7 +172,10 @@ impl ServiceNode {
             }
             Completed::Readable { request } => {
                 let lookup = self.lookups.remove(request)?;
-                Some((*request, self.look_up(now, &lookup)))
+                Some((
+                    *request,
+                    lookup.map_or_else(RecordReply::Refused, |it| self.look_up(now, &it)),
+                ))
             }
             Completed::Failed { request, .. } => {
                 self.lookups.remove(request);

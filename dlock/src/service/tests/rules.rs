@@ -41,6 +41,17 @@ fn records_are_enabled_only_after_every_member_was_probed() {
 }
 
 #[test]
+fn deposed_leader_does_not_deny_that_records_are_enabled() {
+    for request in [enable(&[]), open(SECOND)] {
+        let mut world = World::new(1);
+        let old = world.leaders()[0];
+        let others = Vec::from_iter((1..=3).map(cluster::NodeId::new).filter(|&it| it != old));
+        world.inject(Fault::Partition { groups: vec![vec![old], others] });
+        assert_eq!(world.ask_node(old, request), None);
+    }
+}
+
+#[test]
 fn outage_does_not_count_against_a_session() {
     let mut world = World::enabled(1);
     let session = world.create(open(2 * SECOND));

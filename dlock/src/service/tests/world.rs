@@ -80,6 +80,17 @@ impl World {
         self.responses[&id].clone().into_released().unwrap_err()
     }
 
+    /// Sends a request to `node`, and returns its reply within 50 ms, if any.
+    pub(super) fn ask_node(
+        &mut self,
+        node: NodeId,
+        request: ServiceRequest,
+    ) -> Option<RecordReply> {
+        let id = self.sim.submit(node, request);
+        self.run_for(SECOND / 20);
+        self.responses.get(&id)?.clone().into_released().err()
+    }
+
     pub(super) fn table_response(&self, id: RequestId) -> Option<Response> {
         Some(self.responses.get(&id)?.clone().into_released().unwrap())
     }
