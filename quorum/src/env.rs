@@ -161,8 +161,13 @@ impl Common {
             id,
             members: members.clone(),
             quorums: Quorums::new(&config, id),
-            placement: Placement::new(&layouts)
-                .map_err(|invalid| format!("{invalid}; correct the options"))?,
+            placement: Placement::new(&layouts).map_err(|invalid| match config.datacentres() {
+                [] => format!("{invalid}; correct the options"),
+                _ => format!(
+                    "{invalid}; correct the options, so that the datacentres name the current nodes {:?}",
+                    members.as_slice()
+                ),
+            })?,
             peers: Peers::new(id, members, &config),
             config,
             topology,

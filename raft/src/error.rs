@@ -101,7 +101,9 @@ pub enum WitnessRefusal {
     /// Either the node is currently configured as the other kind, or its disk records that it was. A change that adds
     /// the node as a voter or learner fails as soon as the node reports its kind, before any entry is appended. To
     /// change a node's kind, remove the node, wipe its disk and add it again.
-    #[error("{node} cannot switch between witness and full replica on the same disk")]
+    #[error(
+        "{node} cannot switch between witness and full replica on the same disk: remove it, empty its directory, and add it again"
+    )]
     OtherKind {
         /// The node whose kind does not match.
         node: NodeId,

@@ -48,6 +48,11 @@ impl Operator {
         self.mistake == Some(mistake)
     }
 
+    /// Returns `true` if no mistake is still to be made.
+    pub(crate) fn is_careful(&self) -> bool {
+        self.mistake.is_none()
+    }
+
     /// Decides whether the current step suffers `mistake`.
     pub(crate) fn slips(&mut self, mistake: Mistake, what: &str) -> bool {
         let slips = self.mistake == Some(mistake)

@@ -15,6 +15,7 @@ pub(crate) use self::restarts::found;
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled, has_peers};
 use crate::plan::{Mistake, Procedure};
+use crate::program::Program;
 use crate::settings::with_other_setting;
 use crate::site::{DATA, HostId, SECOND, Site, WITHOUT};
 
@@ -44,6 +45,15 @@ pub(crate) fn perform(
     match procedure {
         Procedure::Restart if operator.is_prone_to(Mistake::RecoverNeedlessly) => {
             recovery::recover_needlessly(operator)
+        }
+        // The ids in the list of `bully` are its initial voters, which may have left.
+        Procedure::Readdress
+            if operator.is_careful() && operator.site.program != Program::Bully =>
+        {
+            match operator.rng.clone().fork(0).below(2) {
+                0 => restarts::readdress_all(operator, clients),
+                _ => machines::readdress(operator),
+            }
         }
         Procedure::Restore => restarts::restore(operator, clients),
         Procedure::Recover => recovery::recover(operator, clients),

@@ -112,7 +112,7 @@ pub(crate) struct Members {
 
 #[derive(clap::Subcommand)]
 enum Wish {
-    /// Make a node a voter, whatever its current role, after it has caught up. Give the address of a new machine
+    /// Make a spare or a learner a voter, after it has caught up. Give the address of a new machine
     Add {
         #[arg(value_name = "ID[=HOST:PORT]")]
         node: NewMember,

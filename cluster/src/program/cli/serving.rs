@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -162,7 +164,8 @@ impl Serving {
         // limit cannot be raised, continue with the current limit.
         let _ = rlimit::increase_nofile_limit(u64::MAX);
         self.check_data()?;
-        let told = self.listen_for_the_end()?;
+        let is_told = Arc::<AtomicBool>::default();
+        let told = self.listen_for_the_end(Arc::clone(&is_told))?;
         // Install the recorder first, because the node records metrics as soon as it starts.
         let (metrics, upkeep) = collect_metrics()?;
         let limits = Limits {
@@ -173,6 +176,7 @@ impl Serving {
         let mut builder = Server::builder(self.peers.cluster.clone(), self.id, config)
             .nodes(self.nodes()?)
             .founders(self.peers.nodes())
+            .cancelled_by(is_told)
             .directory(&self.data)
             .settings(settings)
             .limits(limits);
@@ -253,12 +257,13 @@ impl Serving {
         Err(InvalidConfig::new("data", self.data.display(), expected).into())
     }
 
-    /// Returns a channel that receives a message when the process should stop.
-    fn listen_for_the_end(&self) -> Result<Receiver<()>, Failure> {
+    /// Returns a channel that receives a message when the process should stop. Sets `is_told` at the same time.
+    fn listen_for_the_end(&self, is_told: Arc<AtomicBool>) -> Result<Receiver<()>, Failure> {
         let stop = Stop::listen().map_err(Failure::system("listen for signals"))?;
         let (sender, told) = crossbeam_channel::bounded(1);
         spawn("stop", move || {
             stop.wait();
+            is_told.store(true, Ordering::Relaxed);
             let _ = sender.send(());
         })?;
         if self.until_input_ends {

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use super::{Outcome, Tester, judge, row};
 use crate::certificates::ADMIN;
 use crate::program::Program;
-use crate::site::{CLUSTER, DATA, wait};
+use crate::site::{CLUSTER, DATA, SECOND, wait};
 
 /// The number of invalid command lines that a test tries.
 const DRAWN: usize = 6;
@@ -88,7 +88,24 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     check_spellings(tester)?;
     check_other_cluster(tester)?;
     check_manual(tester)?;
+    check_stop_while_joining(tester)?;
     check_routes(tester)
+}
+
+fn check_stop_while_joining(tester: &Tester) -> Outcome {
+    let (site, host) = (&tester.site, tester.site.new_host());
+    let line = format!("--id 90 --join 10.0.0.91:7001 --advertise {}", site.address(host));
+    site.typed(host, format_args!("{} run {line} & sleep 1; kill %1", site.program));
+    let process = site.spawn_node(&site.machine(host), &line);
+    process.wait(SECOND);
+    process.terminate();
+    let (exit, output) = (process.wait(SECOND), process.output());
+    process.kill();
+    ensure!(
+        exit.is_some() && output.contains("stopped by a signal"),
+        "a node that waits to join ends with {exit:?}: {output}"
+    );
+    Ok(())
 }
 
 fn check_manual(tester: &mut Tester) -> Outcome {

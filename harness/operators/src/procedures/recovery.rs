@@ -14,7 +14,8 @@ use crate::site::{DATA, HostId, Id, SECOND, Site};
 
 pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
     // A wrong choice needs two survivors. It takes three for a majority that lacks the longest log.
-    let needed = operator.is_prone_to(Mistake::WrongMachine).then(|| 2 + operator.rng.index(2));
+    let wants_several = operator.is_prone_to(Mistake::WrongMachine) || operator.rng.below(3) == 0;
+    let needed = wants_several.then(|| 2 + operator.rng.index(2));
     (operator.site.members().len()..2 * needed.unwrap_or(0)).try_for_each(|_| add(operator))?;
     let site = operator.site.clone();
     let mut survivors = Vec::from_iter(site.members());
@@ -93,6 +94,11 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         }
         sleep(TTL);
         let has_old_manual = operator.rng.below(4) == 0;
+        // The old manual's short list has no address at which a survivor could find that a caller is empty.
+        let early = match has_old_manual {
+            true => Vec::new(),
+            false => start_empty_replacements(operator, &lost),
+        };
         for &(id, host) in &survivors {
             let mut line = site.host(host, |it| it.right_line.clone());
             if has_old_manual {
@@ -102,7 +108,16 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
             }
             operator.start(host, &line);
         }
-        survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host))?;
+        let served = survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host));
+        let refusal = site.host(host, |it| it.refusal.clone()).unwrap_or_default();
+        if !early.is_empty() && refusal.contains("still serving") {
+            site.ledger().fail("empty nodes displace a recovery", refusal);
+        }
+        for host in early {
+            site.stop(host);
+            lose(&site, host, false);
+        }
+        served?;
         if is_wrong && survivors.iter().all(|it| site.is_ready(it.1)) {
             site.ledger()
                 .fail("a wrong recovery is accepted", "all survivors are ready".to_owned());
@@ -120,6 +135,27 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     let added = (site.members().len()..3).try_for_each(|_| add(operator));
     site.state().free_ids.clear();
     recovered.and(added)
+}
+
+/// May start the `lost` machines with empty directories and their old lists, and returns them.
+fn start_empty_replacements(operator: &mut Operator, lost: &[(Id, HostId)]) -> Vec<HostId> {
+    let site = operator.site.clone();
+    let hosts = Vec::from_iter(lost.iter().map(|it| it.1));
+    // Nodes that list no survivor would found a cluster.
+    if site.rarity.is_some()
+        || !hosts.iter().all(|&host| super::reaches_member(&site, host))
+        || !operator.slips(Mistake::WrongDirectory, "empty replacements start before the survivors")
+    {
+        return Vec::new();
+    }
+    for &host in &hosts {
+        site.host(host, |it| it.is_lost = false);
+        site.machine(host).power_on();
+        site.empty(host);
+        site.start(host, &site.host(host, |it| it.line.clone()));
+    }
+    sleep(2 * SECOND);
+    hosts
 }
 
 /// Recovers from a stopped member, and declares some nodes lost. They keep serving, and may have been replaced since.

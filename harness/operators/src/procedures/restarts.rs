@@ -39,6 +39,19 @@ fn start_with_seeds(operator: &mut Operator) -> Result<(), Stalled> {
     site.members().into_values().try_for_each(|host| operator.await_ready(host))
 }
 
+/// "Change an address", for all nodes at once.
+pub(super) fn readdress_all(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    clients.stop();
+    for host in site.members().into_values() {
+        site.stop(host);
+        site.host(host, |it| it.port += 1);
+    }
+    site.members().into_iter().for_each(|(id, host)| operator.start(host, &site.listing_line(id)));
+    clients.start();
+    site.members().into_values().try_for_each(|host| operator.await_ready(host))
+}
+
 /// Stops all nodes, and moves their directories away.
 fn clear(operator: &mut Operator, clients: &mut Clients) {
     let site = operator.site.clone();

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use crate::contract::time::after;
 use crate::net::address::Address;
@@ -29,6 +30,8 @@ use crate::{Access, NodeId};
 const POLL: Duration = Duration::from_millis(20);
 /// The longest time that a comparison of lineages waits for the other nodes after the first reply.
 const FURTHER_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a waiting client checks for its cancellation.
+const CANCEL_POLL: Duration = Duration::from_millis(250);
 
 pub(crate) struct RosterClient {
     /// The events of the connections, each with the index of its address.
@@ -36,6 +39,7 @@ pub(crate) struct RosterClient {
     /// For each address, the open connection or the reason why there is none.
     connections: Vec<Result<Arc<Connection>, RosterError>>,
     deadline: Instant,
+    is_cancelled: Option<Arc<AtomicBool>>,
     _reactor: Reactor,
 }
 
@@ -70,7 +74,13 @@ impl RosterClient {
             .map_err(|error| RosterError::Unavailable(format!("cannot start a thread: {error}")))?;
         let silent = |address| Err(RosterError::Unavailable(format!("at {address}: {UNGREETED}")));
         let connections = addresses.iter().map(silent).collect();
-        Ok(Self { events, connections, deadline: after(platform::now(), timeout), _reactor })
+        let deadline = after(platform::now(), timeout);
+        Ok(Self { events, connections, deadline, is_cancelled: None, _reactor })
+    }
+
+    /// Lets all requests fail once `flag` is set, if there is one.
+    pub(crate) fn cancelled_by(self, flag: Option<Arc<AtomicBool>>) -> Self {
+        Self { is_cancelled: flag, ..self }
     }
 
     /// Returns the roster of the first node that replies.
@@ -205,9 +215,14 @@ impl RosterClient {
     }
 
     fn next_event(&mut self, until: Instant) -> Option<(usize, Event)> {
-        let (index, event) =
-            platform::sync::receive(&self.events, until.saturating_duration_since(platform::now()))
-                .ok()?;
+        let longest = if self.is_cancelled.is_some() { CANCEL_POLL } else { Duration::MAX };
+        let (index, event) = loop {
+            let left = until.saturating_duration_since(platform::now());
+            match platform::sync::receive(&self.events, left.min(longest)) {
+                Err(RecvTimeoutError::Timeout) if left > longest && !self.is_cancelled() => {}
+                received => break received.ok()?,
+            }
+        };
         match &event {
             Event::Opened(connection) => self.connections[index] = Ok(Arc::clone(connection)),
             Event::Closed(error) => self.connections[index] = Err(error.clone()),
@@ -217,7 +232,11 @@ impl RosterClient {
     }
 
     fn may_succeed(&self) -> bool {
-        platform::now() < self.deadline && !self.is_refused_by_all()
+        platform::now() < self.deadline && !self.is_refused_by_all() && !self.is_cancelled()
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.is_cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed))
     }
 
     fn is_refused_by_all(&self) -> bool {
@@ -231,7 +250,8 @@ impl RosterClient {
             return error.clone();
         }
         let reasons = delays.values().map(String::as_str).chain(errors.map(reason));
-        let mut reasons: Vec<_> = ["timed out"].into_iter().chain(reasons).collect();
+        let end = if self.is_cancelled() { "stopped by a signal" } else { "timed out" };
+        let mut reasons: Vec<_> = [end].into_iter().chain(reasons).collect();
         reasons.dedup();
         RosterError::Unavailable(reasons.join("; "))
     }

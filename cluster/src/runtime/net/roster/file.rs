@@ -54,8 +54,9 @@ impl RosterFile {
             if let Some(lost) = self.changes.get(id).filter(|it| !it.address.is_connectable()) {
                 self.changes.insert(id, Entry { address: address.clone(), ..lost.clone() });
             }
-            // After a join, a first list of nodes may be outdated. A first address to advertise is deliberate.
-            let counts_if_new = !self.has_joined || (joins && id == here);
+            // After a join, a first list of nodes may be outdated, so it must not move this node. A first address to
+            // advertise is deliberate.
+            let counts_if_new = id != here || !self.has_joined || joins;
             let is_edited = self.configured.address(id).map_or(counts_if_new, |it| *it != address);
             let Some(stored) =
                 self.changes.address(id).filter(|it| is_edited && **it != address).cloned()
@@ -219,7 +220,8 @@ mod tests {
             ("", 1, false, "given:1", false),
             ("joined", 1, true, "given:1", false),
             ("joined", 1, false, "stored:1", false),
-            ("joined", 2, true, "stored:1", false),
+            ("joined", 2, true, "stored:1", true),
+            ("joined", 2, false, "stored:1", true),
         ] {
             let file: RosterFile = format!("{before}\nnode 1 1 stored:1").parse().unwrap();
             let given = Roster::configured([(id, "given:1".parse().unwrap())]);

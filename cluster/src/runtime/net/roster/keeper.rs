@@ -85,7 +85,7 @@ impl Keeper {
         if !self.reaches_majority(change, links) {
             return Err(ChangeReply::NotYet(format!(
                 "{here} reaches no majority of the nodes other than {node}, and spares count: \
-                 start the stopped nodes, or forget them first"
+                 start the stopped nodes, or forget them first; a missing spare can start empty, with all nodes listed"
             )));
         }
         let next = change.apply(&self.stored).map_err(ChangeReply::Rejected)?;

@@ -102,6 +102,13 @@ impl<N: NetNode> Builder<N> {
         self
     }
 
+    /// Lets a start that waits to [`join`](Builder::join) fail once `flag` is set.
+    #[cfg(feature = "cli")]
+    pub(crate) fn cancelled_by(mut self, flag: Arc<std::sync::atomic::AtomicBool>) -> Self {
+        self.setup.is_cancelled = Some(flag);
+        self
+    }
+
     pub(crate) fn embedded(mut self) -> Self {
         self.setup.is_embedded = true;
         self

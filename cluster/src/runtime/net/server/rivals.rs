@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::NodeId;
 use crate::net::address::Address;
 use crate::net::client::roster_client::RosterClient;
 use crate::net::error::StartError;
@@ -19,6 +18,7 @@ use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RECOVERING_FILE;
 use crate::net::transport::context::NetContext;
+use crate::{LAST_INDEX, NodeId};
 
 /// The number of times that a round asks the addresses that it has learned so far.
 const HOPS: usize = 3;
@@ -68,13 +68,27 @@ impl Rivals {
             let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
             Some(format!("an unknown address of {caller}"))
         };
-        let Some(rival) = serving(&replies, &self.roster).map(Address::to_string).or_else(hidden)
-        else {
-            return Ok(());
-        };
+        let rival = self.first_with_log(&serving(&replies, &self.roster))?;
+        let Some(rival) = rival.or_else(hidden) else { return Ok(()) };
         // The refusal must last, or the service manager would start this node as soon as the rival restarts.
         data_dir::replace(&self.directory, RECOVERING_FILE, &rival)?;
         Err(self.refusal(&rival))
+    }
+
+    /// Returns the first of `addresses` whose node does not report an empty log. Empty replacements do not serve.
+    fn first_with_log(&self, addresses: &[Address]) -> Result<Option<String>, StartError> {
+        if addresses.is_empty() {
+            return Ok(None);
+        }
+        let gauges = self.connect(addresses)?.fetch_gauges();
+        let is_empty =
+            |index| gauges.get(&index).is_some_and(|it| it.contains(&(LAST_INDEX.to_owned(), 0)));
+        Ok((0..addresses.len()).find(|&it| !is_empty(it)).map(|it| addresses[it].to_string()))
+    }
+
+    fn connect(&self, addresses: &[Address]) -> Result<RosterClient, StartError> {
+        RosterClient::connect(&self.net, Some(self.here), addresses, TIMEOUT)
+            .map_err(|it| it.at_start("cannot ask the lost nodes"))
     }
 
     /// Returns the rosters of the running nodes, except for the survivors that list only survivors.
@@ -88,8 +102,7 @@ impl Rivals {
             if known.is_empty() {
                 break;
             }
-            let client = RosterClient::connect(&self.net, Some(self.here), &known, TIMEOUT);
-            let new = client.map_err(|it| it.at_start("cannot ask the lost nodes"))?.fetch_all();
+            let new = self.connect(&known)?.fetch_all();
             replies.extend(new.into_iter().map(|(index, roster)| (known[index].clone(), roster)));
             known = replies.values().flat_map(Roster::nodes).map(|it| it.1).collect();
         }
@@ -101,8 +114,8 @@ impl Rivals {
 
     fn refusal(&self, rival: &str) -> StartError {
         let found = format!("a recovery whose lost nodes were still serving at {rival}");
-        let expected = "a single cluster: to keep theirs, move it away and start the node with `--join`; to keep this \
-            one, stop those nodes and run `recover` again";
+        let expected = "a single cluster: if `status` shows that they serve, move it away and start the node with \
+            `--join`; to keep this one, stop those nodes and run `recover` again";
         DataDirError::Foreign { path: self.directory.clone(), found, expected: expected.to_owned() }
             .into()
     }
@@ -118,12 +131,13 @@ fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) ->
     entries.any(|it| replies.contains_key(&it.address) && !is_listed(own, &it.address))
 }
 
-/// Returns a node outside `own` for which a majority of its roster has replied. That majority may include survivors.
-fn serving<'a>(replies: &'a BTreeMap<Address, Roster>, own: &Roster) -> Option<&'a Address> {
+/// Returns the nodes outside `own` for which a majority of their roster has replied. That majority may include survivors.
+fn serving(replies: &BTreeMap<Address, Roster>, own: &Roster) -> Vec<Address> {
     let has_majority = |roster: &Roster| {
         2 * roster.nodes().filter(|it| replies.contains_key(&it.1)).count() > roster.nodes().count()
     };
-    replies.iter().find(|it| !is_listed(own, it.0) && has_majority(it.1)).map(|it| it.0)
+    let rivals = replies.iter().filter(|it| !is_listed(own, it.0) && has_majority(it.1));
+    rivals.map(|it| it.0.clone()).collect()
 }
 
 #[cfg(test)]
@@ -153,8 +167,8 @@ mod tests {
             let replies = (1..=up).map(|id| (at(id), roster.clone())).collect();
             let survivors =
                 |first| Roster::configured((first..=up).map(|id| (NodeId::new(id), at(id))));
-            assert_eq!(serving(&replies, &survivors(2)).is_some(), serves, "{up} of {nodes}");
-            assert_eq!(serving(&replies, &survivors(1)), None, "no lost node runs");
+            assert_eq!(!serving(&replies, &survivors(2)).is_empty(), serves, "{up} of {nodes}");
+            assert_eq!(serving(&replies, &survivors(1)), [], "no lost node runs");
         }
     }
 }

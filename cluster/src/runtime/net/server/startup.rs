@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use platform::net::Listener;
@@ -33,7 +34,7 @@ use crate::net::logging;
 use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::agreement;
 use crate::net::roster::change::{RosterChange, RosterError};
-use crate::net::roster::entries::Roster;
+use crate::net::roster::entries::{Entry, Roster};
 use crate::net::roster::file::RosterFile;
 use crate::net::transport::context::NetContext;
 use crate::net::transport::tls::Tls;
@@ -55,6 +56,8 @@ pub(crate) struct Setup {
     pub(crate) founders: Vec<(NodeId, Address)>,
     /// Whether [`embed`](crate::embed) starts the server, and completes its join.
     pub(crate) is_embedded: bool,
+    /// Set when the process should stop. The start then no longer waits for the cluster.
+    pub(crate) is_cancelled: Option<Arc<AtomicBool>>,
     pub(crate) roles: Roles,
     pub(crate) listen: Option<Listen>,
     pub(crate) directory: Option<PathBuf>,
@@ -107,6 +110,7 @@ impl Setup {
             seeds: Vec::new(),
             founders: Vec::new(),
             is_embedded: false,
+            is_cancelled: None,
             roles: Roles::default(),
             listen: None,
             directory: None,
@@ -234,6 +238,15 @@ impl Setup {
         NetContext::new(names, initiator, limits, self.tls.clone(), self.resolve)
     }
 
+    fn connect_to_join(
+        &self,
+        net: &Arc<NetContext>,
+        addresses: &[Address],
+    ) -> Result<RosterClient, RosterError> {
+        let client = RosterClient::connect(net, Some(self.here), addresses, JOIN_TIMEOUT)?;
+        Ok(client.cancelled_by(self.is_cancelled.clone()))
+    }
+
     /// Combines the nodes `given` with the stored roster. A node that has yet to join fetches the roster instead, and
     /// also returns its client of the cluster.
     fn load_roster(
@@ -256,8 +269,7 @@ impl Setup {
         }
         logging::joining(self.here, &self.seeds, JOIN_TIMEOUT);
         let net = self.net(protocol.pattern(), Initiator::Client);
-        let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
-            .map_err(join_error)?;
+        let mut cluster = self.connect_to_join(&net, &self.seeds).map_err(join_error)?;
         let roster =
             cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
@@ -313,7 +325,7 @@ impl Setup {
         };
         let net = self.net(protocol.pattern(), Initiator::Client);
         let peers = Vec::from_iter(roster.nodes().filter(|it| it.0 != self.here).map(|it| it.1));
-        let members = RosterClient::connect(&net, Some(self.here), &peers, JOIN_TIMEOUT);
+        let members = self.connect_to_join(&net, &peers);
         if !members.and_then(|it| it.rejects(own)).map_err(join_error)? {
             return Ok(());
         }
@@ -341,8 +353,12 @@ impl Setup {
             .fetch_all()
             .values()
         {
-            let differing = roster.nodes().filter(|it| known.address(it.0) != Some(&it.1));
-            file.edited = file.edited.clone().merged(&Roster::configured(differing));
+            for (id, address) in roster.nodes().filter(|it| known.address(it.0) != Some(&it.1)) {
+                if file.edited.get(id).is_none() {
+                    let version = known.version(id);
+                    file.edited.insert(id, Entry { version, is_forgotten: false, address });
+                }
+            }
         }
         Ok(())
     }
@@ -408,8 +424,8 @@ impl Setup {
 }
 
 fn join_error(error: RosterError) -> StartError {
-    const REMEDY: &str = "check the addresses to join, or list all nodes instead if no majority is serving; \
-        if half of the nodes have lost their data, see \"A lost majority\" in the manual";
+    const REMEDY: &str = "check the addresses to join; if no majority is serving, list all nodes instead; \
+        if half of the nodes of a replicated log have lost their data, see \"A lost majority\" in the manual";
     let error = match error {
         RosterError::Unavailable(why) => RosterError::Unavailable(format!("{why}; {REMEDY}")),
         RosterError::Unknown(why) => RosterError::Unknown(format!("{why}; {REMEDY}")),
