@@ -3,6 +3,7 @@
 mod args;
 #[cfg(feature = "backends")]
 mod backends;
+mod baselines;
 mod drills;
 mod operator;
 mod pages;

@@ -35,6 +35,7 @@ pub mod native;
 mod nemesis;
 pub mod operations;
 
+pub mod baseline;
 pub mod run;
 pub mod sometimes;
 pub mod suite;

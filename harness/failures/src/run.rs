@@ -13,6 +13,7 @@ use cluster::sim::TraceEvent;
 use cluster::{Completion, Rng, Timestamp, Unsupported};
 use serde::Serialize;
 
+use crate::baseline::Counts;
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::checkers::history::History;
 use crate::checkers::judge;
@@ -128,6 +129,16 @@ pub fn run(
     scenario: &Scenario,
     options: &Options,
 ) -> Result<Report, NoRun> {
+    run_counting(implementation, scenario, options, &mut Counts::default())
+}
+
+/// Like [`run`], but also stores the run's `counts`.
+pub(crate) fn run_counting(
+    implementation: &Implementation,
+    scenario: &Scenario,
+    options: &Options,
+    counts: &mut Counts,
+) -> Result<Report, NoRun> {
     if scenario.needs == Needs::Locks && implementation.workload != Workload::Locks {
         return Err(NoRun::NoLocks { implementation: implementation.name });
     }
@@ -136,7 +147,7 @@ pub fn run(
     if case.faults_min == 0 && scenario.faults_min > 0 {
         return Err(NoRun::TooFewNodes { scenario: scenario.name, nodes: case.nodes });
     }
-    run_case(implementation, &case, options.trace)
+    execute(implementation, &Script::from(case), options.trace, counts)
 }
 
 /// Runs `case`, and records all events if `trace` is set.
@@ -161,6 +172,15 @@ pub fn run_script(
     script: &Script,
     trace: bool,
 ) -> Result<Report, NoRun> {
+    execute(implementation, script, trace, &mut Counts::default())
+}
+
+fn execute(
+    implementation: &Implementation,
+    script: &Script,
+    trace: bool,
+    counts: &mut Counts,
+) -> Result<Report, NoRun> {
     let case = script.to_case();
     panics::report(implementation, case.seed, || {
         let mut run = Run::begin(implementation, &case, trace)?;
@@ -169,7 +189,7 @@ pub fn run_script(
             run.perform(action)?;
         }
         run.play(case.span)?;
-        run.finish(&case)
+        run.finish(&case).inspect(|_| *counts = run.counts)
     })
 }
 
@@ -205,6 +225,8 @@ pub struct Run {
     unasked: BTreeSet<Guarantee>,
     /// The reason why a final check was inconclusive, if any.
     undecided: Option<String>,
+    /// The counts of the finished run.
+    counts: Counts,
 }
 
 // The interface for the suite and the playground.
@@ -275,6 +297,12 @@ impl Run {
         let trace = self.subject.take_trace();
         let history = std::mem::take(&mut self.history);
         let report = self.report(case, history);
+        self.counts = self.subject.counts();
+        self.counts.add_calls(&report.history);
+        let (states, marks) = report.sometimes;
+        for (place, state) in states.iter().enumerate() {
+            self.counts.add(*state, u64::from(marks.has(place)));
+        }
         let history = if self.traces { report.history } else { History::default() };
         Ok(Report { trace, history, ..report })
     }
@@ -373,6 +401,7 @@ impl Run {
             violations: Vec::new(),
             unasked: BTreeSet::new(),
             undecided: None,
+            counts: Counts::default(),
         }
     }
 

@@ -75,6 +75,19 @@ pub struct Scenario {
     draw: fn(&mut Plan<'_>),
 }
 
+impl Scenario {
+    /// Returns the name of the group of similar scenarios whose counts a [baseline](crate::baseline) combines.
+    pub(crate) fn group(&self) -> &'static str {
+        match self {
+            Self { faults_min: 0, .. } => "no faults",
+            Self { needs: Needs::Voters, .. } => "membership",
+            Self { draws_settings: true, .. } => "random settings",
+            Self { patterns: [_, ..], .. } => "rare states",
+            _ => "other faults",
+        }
+    }
+}
+
 impl fmt::Debug for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Scenario").field(&self.name).finish()

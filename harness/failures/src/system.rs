@@ -3,12 +3,14 @@
 
 mod in_sim;
 mod in_threads;
+mod meter;
 mod steps;
 
 use cluster::sim::{HeldMessage, TraceEvent};
 use cluster::{Cluster, Completion, InvalidConfig, Node, NodeId, Now, Timestamp, Unsupported};
 use serde::Serialize;
 
+use crate::baseline::Counts;
 use crate::checkers::guarantee::Violation;
 use crate::native::NativeClient;
 use crate::operations::{Answer, Op};
@@ -86,6 +88,11 @@ pub trait SystemUnderTest: Cluster<Request = Op, Response = Answer> {
     /// Returns the number of inputs that nodes have handled, or zero if the world does not count inputs.
     fn events(&self) -> u64 {
         0
+    }
+
+    /// Returns the messages, the records and other costs so far, if the world counts them.
+    fn counts(&self) -> Counts {
+        Counts::default()
     }
 
     /// Returns the catalogue of rare states and the states that this run has reached. Both are empty if the world

@@ -56,13 +56,15 @@ pub(crate) fn of_suite(programs: &[Executable], is_quick: bool) -> anyhow::Resul
     step("listing the checks", listing.stdout(Stdio::null()).stderr(Stdio::null()))?;
     let cells: Vec<Value> =
         serde_json::from_slice(&fs::read(&path)?).context("the list of cells")?;
-    let (mut quick, mut slow) = (Vec::new(), BTreeSet::new());
+    let (mut quick, mut baselines, mut slow) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for cell in cells.iter().filter(|cell| cell["verdict"]["cannot-take"].is_null()) {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let run = format!("xtask conformance -i {}", text(&cell["implementation"]));
         quick.push(format!("{run} -w sim -s {} --seeds-percent 10", text(&cell["scenario"])));
         let drills = cell["drills"].as_array().into_iter().flatten();
         quick.extend(drills.map(|it| format!("{run} -w sim --drill {}", text(&it["name"]))));
+        // Only a run of all scenarios compares all counts with their baselines.
+        baselines.insert(format!("{run} -w sim --seeds-percent 10"));
         slow.extend(["threads", "sim"].map(|world| (world == "sim", format!("{run} -w {world}"))));
     }
     for (subject, seed) in
@@ -73,7 +75,7 @@ pub(crate) fn of_suite(programs: &[Executable], is_quick: bool) -> anyhow::Resul
     quick.sort_by_key(|it| xxh3_64(it.as_bytes()));
     let searches = ["bully", "raft", "dlock", "quorum"].map(|it| format!("xtask exhaustive {it}"));
     let slow = slow.into_iter().map(|it| it.1).chain(searches).chain(["xtask mutants".to_owned()]);
-    quick.into_iter().chain(slow.filter(|_| !is_quick)).map(check).collect()
+    quick.into_iter().chain(baselines).chain(slow.filter(|_| !is_quick)).map(check).collect()
 }
 
 /// Returns a check for each test in `executables`.

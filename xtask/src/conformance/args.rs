@@ -66,6 +66,12 @@ pub(crate) struct Args {
     /// Stop after the first round: every scenario in the simulator with a few seeds, and no drills
     #[arg(long, conflicts_with_all = ["seeds", "seed", "scenario_file", "drill", "world"])]
     pub(super) quick: bool,
+    /// Store the counts of the simulated runs in xtask/baselines, instead of comparing them with those files
+    #[arg(long, conflicts_with_all = [
+        "scenario", "drill", "world", "seeds", "seeds_percent", "quick", "seed", "nodes", "scenario_time",
+        "scenario_file", "backends",
+    ])]
+    pub(super) record_baselines: bool,
     /// The first seed
     #[arg(long, default_value_t = 1, value_parser = integer::<0, { u64::MAX / 2 }>)]
     pub(super) first_seed: u64,
@@ -152,6 +158,7 @@ impl Args {
             ("shrink", self.shrink.is_some()),
             ("export", self.export.is_some()),
             ("trace", self.trace),
+            ("record-baselines", self.record_baselines),
         ] {
             ensure!(!is_given, "--{option} does not apply to the backends");
         }

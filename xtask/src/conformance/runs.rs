@@ -8,6 +8,7 @@ use failures::run::NoRun;
 use failures::suite::{self, Cell, Rounds, Selection};
 
 use super::args::{Args, FIRST_ROUND};
+use super::baselines::Observed;
 use super::progress::Progress;
 
 /// Each round after the first runs one in this many seeds.
@@ -15,11 +16,11 @@ const LATER_ROUNDS: [u64; 2] = [5, 1];
 /// The minimum number of simulated runs for which preliminary results are printed.
 const PRELIMINARY_RUNS_MIN: u64 = 5_000;
 
-/// Executes the runs of `selection`.
+/// Executes the runs of `selection`. Returns their cells, and the counts of the simulated runs.
 ///
 /// Clusters on the `threads` runtime mostly sleep, so they run concurrently with the later rounds. Clusters of processes
 /// run afterwards, with the machine to themselves.
-pub(super) fn all(selection: &Selection, args: &Args) -> Result<Vec<Cell>, NoRun> {
+pub(super) fn all(selection: &Selection, args: &Args) -> Result<(Vec<Cell>, Observed), NoRun> {
     let only = |world: World| {
         let worlds = selection.worlds.iter().copied().filter(|&it| it == world).collect();
         Selection { worlds, ..selection.clone() }
@@ -65,5 +66,5 @@ pub(super) fn all(selection: &Selection, args: &Args) -> Result<Vec<Cell>, NoRun
     });
     let cells = [simulated?, of_threads?, judge(&processes)?].concat();
     progress.finish();
-    Ok(cells)
+    Ok((cells, rounds.iter().flat_map(Rounds::baselines).collect()))
 }

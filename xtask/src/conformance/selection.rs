@@ -59,7 +59,7 @@ pub(super) fn select(args: &Args) -> anyhow::Result<Selection> {
         .filter(|scenario| is_selected(&args.scenario, scenario.name))
         .collect();
     let mut worlds: Vec<World> = match (args.world.is_empty(), args.seed) {
-        _ if args.quick => vec![World::Sim],
+        _ if args.quick || args.record_baselines => vec![World::Sim],
         // A seed only determines a run in the simulator.
         (true, Some(_)) => vec![World::Sim],
         _ => {

@@ -14,7 +14,7 @@ use failures::{report, sometimes};
 
 use super::args::Args;
 use super::selection::NO_SUPPORTED_SCENARIO;
-use super::{drills, pages, runs};
+use super::{baselines, drills, pages, runs};
 
 /// Executes all selected runs and prints the result tables.
 pub(super) fn judge(
@@ -23,8 +23,9 @@ pub(super) fn judge(
     killed: &[Killed],
 ) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
-    let cells = runs::all(selection, args)?;
-    let has_drills = !args.quick && args.scenario.is_empty() && args.nodes.is_none();
+    let (cells, observed) = runs::all(selection, args)?;
+    let has_drills =
+        !args.quick && !args.record_baselines && args.scenario.is_empty() && args.nodes.is_none();
     let drilled = if has_drills { drills::run(args, selection)? } else { Vec::new() };
     // Write the files before printing, so that they exist even if stdout is a closed pipe.
     write_files(args, &cells, &drilled)?;
@@ -57,6 +58,14 @@ pub(super) fn judge(
     }
     if !missing.is_empty() {
         say!("but {} rare states were never reached, so they remain untested", missing.len())?;
+        return Ok(ExitCode::FAILURE);
+    }
+    if args.record_baselines {
+        baselines::record(&observed)?;
+    } else if let count @ 1.. = baselines::compare(selection, &observed)? {
+        say!(
+            "but {count} counts deviate from their baselines; if that is intended, run with --record-baselines"
+        )?;
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)

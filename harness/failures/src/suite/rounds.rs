@@ -5,8 +5,9 @@ use rayon::iter::{
 };
 
 use super::{Cell, Selection, Tally, options};
+use crate::baseline::{Baseline, Counts, Sample};
 use crate::implementation::World;
-use crate::run::{NoRun, run};
+use crate::run::{NoRun, run_counting};
 
 /// The simulated runs of a selection. After the last round, the cells equal those of [`judge`](super::judge).
 pub struct Rounds<'a> {
@@ -14,7 +15,7 @@ pub struct Rounds<'a> {
     /// The lowest seed that has not run yet.
     next_seed: u64,
     /// The indexes of an implementation and a scenario, and their results so far.
-    cells: Vec<(usize, usize, Tally)>,
+    cells: Vec<(usize, usize, Tally, Sample)>,
 }
 
 impl<'a> Rounds<'a> {
@@ -24,8 +25,10 @@ impl<'a> Rounds<'a> {
         for (index, implementation) in selection.implementations.iter().enumerate() {
             if selection.worlds.contains(&World::Sim) && implementation.worlds.contains(&World::Sim)
             {
-                cells
-                    .extend((0..selection.scenarios.len()).map(|it| (index, it, Tally::default())));
+                cells.extend(
+                    (0..selection.scenarios.len())
+                        .map(|it| (index, it, Tally::default(), Sample::default())),
+                );
             }
         }
         Self { selection, next_seed: selection.seeds.start, cells }
@@ -49,19 +52,26 @@ impl<'a> Rounds<'a> {
         // Process cells in parallel too, so that no core idles while the last runs of a cell finish.
         let cells = self.cells.par_iter_mut().with_max_len(1);
         cells
-            .map(|(implementation, scenario, tally)| {
+            .map(|(implementation, scenario, tally, sample)| {
                 let implementation = &selection.implementations[*implementation];
                 let scenario = &selection.scenarios[*scenario];
                 let cell =
                     |it: &Tally| it.clone().cell(selection, implementation, scenario, World::Sim);
                 let had_failed = cell(tally).failed();
-                let reports = seeds.clone().into_par_iter().map(|seed| {
-                    let report =
-                        run(implementation, scenario, &options(selection, World::Sim, seed));
+                let runs = seeds.clone().into_par_iter().map(|seed| {
+                    let (options, mut counts) =
+                        (options(selection, World::Sim, seed), Counts::default());
+                    let report = run_counting(implementation, scenario, &options, &mut counts);
                     progress();
-                    report
+                    (report, counts)
                 });
-                tally.add(seeds.start, reports.collect())?;
+                let (reports, counts): (Vec<_>, Vec<_>) = runs.unzip();
+                reports
+                    .iter()
+                    .zip(&counts)
+                    .filter(|it| it.0.is_ok())
+                    .for_each(|it| sample.add(it.1));
+                tally.add(seeds.start, reports)?;
                 let cell = cell(tally);
                 if cell.failed() && !had_failed {
                     failed(&cell);
@@ -69,5 +79,15 @@ impl<'a> Rounds<'a> {
                 Ok(cell)
             })
             .collect()
+    }
+
+    /// Returns the name of each implementation, with the average counts of its runs so far.
+    pub fn baselines(&self) -> Vec<(&'static str, Baseline)> {
+        let Selection { implementations, scenarios, .. } = self.selection;
+        let baseline = |cells: &[(usize, usize, Tally, Sample)]| {
+            let samples = Vec::from_iter(cells.iter().map(|it| (&scenarios[it.1], &it.3)));
+            (implementations[cells[0].0].name, Baseline::of(&samples))
+        };
+        self.cells.chunk_by(|one, other| one.0 == other.0).map(baseline).collect()
     }
 }

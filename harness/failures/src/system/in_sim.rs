@@ -9,8 +9,10 @@ use cluster::{
     Timestamp, Unsupported,
 };
 
-use super::steps::{ProtocolStep, StepSelector};
+use super::meter::Meter;
+use super::steps::{Kind, ProtocolStep, StepSelector};
 use super::{Kept, Pattern, Seen, SystemUnderTest, Variant};
+use crate::baseline::Counts;
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::Setting;
 use crate::native::Native;
@@ -41,6 +43,7 @@ struct Watch<P: Pattern> {
     forgotten: Vec<usize>,
     monitor: P::Monitor,
     marks: Marks,
+    meter: Meter,
     violations: Vec<Violation>,
 }
 
@@ -58,6 +61,7 @@ impl<P: Pattern> InSim<P> {
             forgotten: vec![0; members.count()],
             monitor: P::Monitor::default(),
             marks: Marks::default(),
+            meter: Meter::default(),
             violations: Vec::new(),
         };
         let origin = (config.clone(), members.clone(), setting.sim.clone());
@@ -93,16 +97,16 @@ impl<P: Pattern> InSim<P> {
     /// Runs the simulation until `until`, a completion or a selected message.
     fn run(&mut self, until: Timestamp) -> Option<Completion<<P::Node as Node>::Response>> {
         let Self { sim, watch, selector, stopped_at, .. } = self;
-        let Some(selector) = selector else {
-            return sim.poll_observed(until, |sim, step| watch.check_step(sim, step));
-        };
         loop {
             if stopped_at.take().is_none()
                 && let Some((from, to, message)) = sim.next_message(until)
-                && selector.selects(message)
             {
-                *stopped_at = Some(ProtocolStep { from, to });
-                return None;
+                let kind = Kind::of(message);
+                watch.meter.note_message::<P::Node>(kind, message);
+                if selector.as_mut().is_some_and(|it| it.selects(kind)) {
+                    *stopped_at = Some(ProtocolStep { from, to });
+                    return None;
+                }
             }
             match sim.step(until) {
                 Stepped::Idle => return None,
@@ -142,6 +146,7 @@ impl<P: Pattern> Watch<P> {
     /// Boots a copy of the node from its writes, and compares the copy with the running node.
     fn check_recovery(&mut self, sim: &Sim<P::Node>, id: NodeId) {
         let (Some(node), Some(recovered)) = (sim.node(id), sim.recovered(id)) else { return };
+        self.meter.recovery_checks += 1;
         let result = match recovered {
             Ok(recovered) => P::recovers(node, recovered),
             Err(refusal) => {
@@ -167,10 +172,11 @@ impl<P: Pattern> Watch<P> {
         }
     }
 
-    /// Marks the rare states that the gauges of the running nodes indicate.
-    fn mark_gauges(sim: &Sim<P::Node>, marks: &mut Marks) {
-        for node in sim.members().iter().filter_map(|&id| sim.node(id)) {
-            P::notice_gauges(&node.gauges(), marks);
+    /// Reads the gauges of the running nodes, and marks the rare states that they indicate.
+    fn read_gauges(&mut self, sim: &Sim<P::Node>) {
+        for gauges in running(sim).map(|it| it.1.gauges()) {
+            P::notice_gauges(&gauges, &mut self.marks);
+            self.meter.note_gauges(&gauges);
         }
     }
 
@@ -232,7 +238,7 @@ impl<P: Pattern> Cluster for InSim<P> {
 
     fn inject(&mut self, fault: &Fault) -> Result<(), Unsupported> {
         // Read the gauges first, because a crash resets them.
-        Watch::<P>::mark_gauges(&self.sim, &mut self.watch.marks);
+        self.watch.read_gauges(&self.sim);
         match fault {
             Fault::Crash { node } => self.watch.check_recovery(&self.sim, *node),
             Fault::PowerLoss => {
@@ -307,7 +313,7 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
 
     fn sometimes(&self) -> (&'static [&'static str], Marks) {
         let mut marks = self.watch.marks.and(P::marks(&self.watch.monitor));
-        Watch::<P>::mark_gauges(&self.sim, &mut marks);
+        running(&self.sim).for_each(|it| P::notice_gauges(&it.1.gauges(), &mut marks));
         (P::SOMETIMES, marks)
     }
 
@@ -317,6 +323,10 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
 
     fn events(&self) -> u64 {
         self.sim.events()
+    }
+
+    fn counts(&self) -> Counts {
+        self.watch.meter.counts(&self.sim)
     }
 
     fn start_native(&mut self, seed: u64) {

@@ -35,9 +35,17 @@ pub(super) struct StepSelector {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Kind {
+pub(super) struct Kind {
     variants: [u8; DEPTH],
     count: u8,
+}
+
+impl Kind {
+    pub(super) fn of(message: &impl Hash) -> Self {
+        let mut kind = Self::default();
+        message.hash(&mut kind);
+        kind
+    }
 }
 
 impl StepSelector {
@@ -45,9 +53,7 @@ impl StepSelector {
         Self { seed, rng: Rng::from_seed(seed), counts: BTreeMap::new() }
     }
 
-    pub(super) fn selects(&mut self, message: &impl Hash) -> bool {
-        let mut kind = Kind::default();
-        message.hash(&mut kind);
+    pub(super) fn selects(&mut self, kind: Kind) -> bool {
         let count = self.counts.entry(kind).or_default();
         *count += 1;
         let is_focused = Digest::of(&(self.seed, kind)).is_multiple_of(FOCUS);
@@ -92,7 +98,7 @@ mod tests {
                     1 => (1, Message::Vote),
                     _ => (2, Message::Append(number, None)),
                 };
-                selected[kind] += u32::from(selector.selects(&message));
+                selected[kind] += u32::from(selector.selects(Kind::of(&message)));
             }
         }
         assert!(selected.iter().all(|&count| count > 0 && 5 * count > selected[2]), "{selected:?}");
