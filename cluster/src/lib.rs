@@ -101,6 +101,7 @@ pub use contract::id::{InvalidConfig, Members, NodeId, RequestId};
 pub use contract::node::{
     AVAILABLE_PERCENT, Boot, CATCHING_UP, CorruptRecords, DISK_REPLACED, DIVERGED, EffectOf,
     EffectsOf, Input, InputOf, LAST_INDEX, LAST_TERM, NEEDS_NO_LEADER, Node, Redirect, Standing,
+    UNLISTED_NODES,
 };
 pub use contract::port::{Port, ReplyTo, Sink};
 #[doc(hidden)]

@@ -24,6 +24,9 @@ pub const LAST_INDEX: &str = "log entries";
 /// witness. A server uses it to refuse a recovery that has run on a survivor with an older log.
 pub const LAST_TERM: &str = "last term";
 
+/// The name of the gauge with the number of nodes that are in the protocol's configuration, but not in the roster.
+pub const UNLISTED_NODES: &str = "unlisted nodes";
+
 /// The name of the gauge that is non-zero while a node has not caught up with its leader since it started.
 ///
 /// While the gauge is non-zero, the node is not ready.

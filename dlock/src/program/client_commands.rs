@@ -109,7 +109,7 @@ impl Member {
 
 /// Returns `true` if a node's gauges show a member that is not on its roster.
 fn has_unlisted(gauges: &[(String, u64)]) -> bool {
-    gauges.iter().any(|(name, count)| name == "unlisted nodes" && *count > 0)
+    gauges.iter().any(|(name, count)| name == cluster::UNLISTED_NODES && *count > 0)
 }
 
 fn is_declined(error: &anyhow::Error) -> bool {

@@ -213,7 +213,7 @@ impl<S: StateMachine> Raft<S> {
             ("learners", self.configuration().learners().len() as u64),
             ("witnesses", self.configuration().witnesses().len() as u64),
             (
-                "unlisted nodes",
+                cluster::UNLISTED_NODES,
                 self.configuration()
                     .nodes()
                     .iter()

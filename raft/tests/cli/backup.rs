@@ -49,6 +49,25 @@ fn restored_cluster_refuses_an_old_node_and_accepts_an_empty_one() {
 }
 
 #[test]
+fn voter_that_a_restore_has_invented_can_be_forgotten() {
+    let mut nodes = Nodes::start().seeded();
+    back_up(&nodes);
+    (0..3).for_each(|place| nodes.kill(place));
+    (0..3).for_each(|place| fs::remove_dir_all(nodes.data(place)).unwrap());
+    let said = check(&nodes, "restore --data 1 --id 1 --voters 1,2,3,4 file", 0);
+    for id in ["2", "3"] {
+        let prefix = format!("on n{id}, run: raft ");
+        let next = said.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap();
+        check(&nodes, &next.replace("DIR", id), 0);
+    }
+    (0..3).for_each(|place| nodes.boot(place));
+    answers(nodes.fronts[0], &["GET", "sky"], "blue");
+    assert!(!nodes.ask(&["members", "forget", "5"]).0);
+    let (is_done, said) = nodes.ask(&["members", "forget", "4"]);
+    assert!(is_done && said.contains("voters=") && !said.contains("nothing was done"), "{said}");
+}
+
+#[test]
 fn backup_goes_to_standard_output() {
     let nodes = Nodes::start_each(1, |_| Vec::new()).seeded();
     let mut command = raft(["backup", "--cluster", "tests", "--nodes", &nodes.named(), "-"]);

@@ -30,6 +30,10 @@ fn survivor_recovers_after_permanent_loss_of_the_majority() {
     nodes.kill(0);
     let (done, said) = recover_as("2", &["--go-on-with", "2"]);
     assert!(!done && said.contains("is that of n1, expected that of n2"), "{said}");
+    let mut unlisted = raft(["recover", "--id", "1", "--nodes", "2,3", "--data"]);
+    unlisted.arg(&data);
+    let (ended, said) = output(unlisted);
+    assert!(ended.status.code() == Some(2) && said.contains("all nodes, including n1"), "{said}");
     let (done, said) = recover(&[]);
     assert!(done && said.contains("n1 knows term"), "{said}");
     assert!(said.contains("its configuration is voters=(1 2 3)"), "{said}");

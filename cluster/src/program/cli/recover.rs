@@ -58,6 +58,11 @@ impl RecoverArgs {
             return Err(InvalidConfig::new("data", found, expected).into());
         }
         let members = Members::new(nodes.iter().copied())?;
+        if !members.contains(*id) {
+            let listed = Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ");
+            let expected = format!("the ids of all nodes, including {id}");
+            return Err(InvalidConfig::new("nodes", listed, expected).into());
+        }
         check_unused(data)?;
         if !self.survivors.is_empty() {
             // The operator has chosen this directory's data, even if it is a backup.

@@ -7,8 +7,8 @@ use super::{ClusterArgs, Named};
 use crate::cli::{Failure, node};
 use crate::net::mutants::{Bug, Planted};
 use crate::net::node_list::parse_entry;
-use crate::net::{Address, NetNode, RosterChange, RosterError};
-use crate::{InvalidConfig, NodeId};
+use crate::net::{Address, NetNode, Remote, RosterChange, RosterError};
+use crate::{InvalidConfig, NodeId, UNLISTED_NODES};
 
 /// The delay between the attempts of [`ClusterArgs::retry`].
 const RETRY: Duration = Duration::from_millis(100);
@@ -207,14 +207,22 @@ impl ClusterArgs {
         let (remote, change) = (self.connect::<N>()?, RosterChange::Forget(node));
         let mut stray = None;
         let address = remote.nodes(self.timeout).into_iter().find(|it| it.0 == node).map(|it| it.1);
-        if remote.forgotten_at(node).is_none()
-            && let Err(error) = remove(node, true)
-        {
-            stray = Some(remote.stray_at(node, SURVEY_TIMEOUT.min(self.timeout)).ok_or(error)?);
+        let (is_forgotten, timeout) =
+            (remote.forgotten_at(node).is_some(), SURVEY_TIMEOUT.min(self.timeout));
+        // A restore can create a voter that the roster has never had.
+        let may_be_hidden = address.is_none() && !is_forgotten && has_unlisted(&remote, timeout);
+        if !is_forgotten && let Err(error) = remove(node, true) {
+            stray = Some(remote.stray_at(node, timeout).ok_or(error)?);
+        }
+        let changed = remote.change_roster(&change, self.timeout);
+        let is_unknown =
+            matches!(&changed, Err(RosterError::Rejected(why)) if *why == change.unknown_node());
+        if is_unknown && may_be_hidden && stray.is_none() {
+            return Ok(());
         }
         // If the first step has taken effect, the error must not say that nothing was done.
-        let changed = remote.change_roster(&change, self.timeout).map_err(|error| match error {
-            RosterError::Rejected(why) if address.is_some() && why == change.unknown_node() => {
+        let changed = changed.map_err(|error| match error {
+            _ if is_unknown && address.is_some() => {
                 RosterError::Unknown(format!(
                     "the lists of nodes disagree about {node}: correct `--nodes` on the servers and in this command"
                 ))
@@ -259,6 +267,12 @@ impl ClusterArgs {
 
 fn failure(error: RosterError) -> Failure {
     Failure::system("change the nodes")(std::io::Error::other(error))
+}
+
+/// Returns `true` if a node reports members that its roster lacks.
+fn has_unlisted<N: NetNode>(remote: &Remote<N>, timeout: Duration) -> bool {
+    let gauges = remote.nodes(timeout).into_iter().filter_map(|it| remote.gauges(it.0, timeout));
+    gauges.flatten().any(|(name, count)| name == UNLISTED_NODES && count > 0)
 }
 
 fn report(change: &RosterChange, changed: Result<(), RosterError>) -> Result<(), Failure> {

@@ -87,14 +87,6 @@ impl Declaration {
     pub(crate) fn origin(&self) -> Origin {
         Origin::from_parts(self.ancestry, self.setting(LINEAGE).and_then(|text| text.parse().ok()))
     }
-
-    /// Returns the declaration for a peer that has sent `theirs`, and must read the roster before it is refused. It
-    /// repeats the peer's settings and omits its marks, so that the peer compares only the lineage.
-    pub(crate) fn for_dismissed(self, theirs: Self) -> Self {
-        let lineage = self.settings.into_iter().filter(|it| it.0 == LINEAGE);
-        let settings = theirs.settings.into_iter().filter(|it| it.0 != LINEAGE).chain(lineage);
-        Self { settings: settings.collect(), yours: Vec::new(), ..self }
-    }
 }
 
 /// A fact about a node's own disk that a peer has revealed.
@@ -251,6 +243,26 @@ impl Admission {
         Ok(())
     }
 
+    /// Returns the declaration for a forgotten or lost `peer`, which must read the roster before it is refused. The
+    /// declaration repeats that of the peer, so that the peer accepts the connection.
+    ///
+    /// # Errors
+    /// Fails if the peer belongs to another cluster.
+    pub(crate) fn dismiss(
+        &self,
+        peer: NodeId,
+        theirs: Declaration,
+    ) -> Result<Option<Declaration>, ConnectionError> {
+        // Another disk may have the peer's id by now.
+        let theirs = Declaration { own: None, ..theirs };
+        let own = self.disk.as_ref().map(|disk| disk.mark());
+        // If a recovery precedes the first lineage, the survivors and the lost nodes each create one.
+        if own.and_then(|it| it.is_among(&theirs.yours)) != Some(true) {
+            self.compare_origins(peer, Some(&theirs), None)?;
+        }
+        Ok(own.map(|_| Declaration { own, yours: Vec::new(), ..theirs }))
+    }
+
     /// Checks that `peer` has the same settings. If it has other settings and data, its cluster exists already.
     pub(crate) fn compare_settings(
         &self,
@@ -311,7 +323,7 @@ impl Admission {
     }
 
     /// Checks that `peer` belongs to this node's cluster, and takes its lineage if this node has none.
-    pub(crate) fn compare_origins(
+    fn compare_origins(
         &self,
         peer: NodeId,
         theirs: Option<&Declaration>,

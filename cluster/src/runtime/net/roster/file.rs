@@ -47,8 +47,11 @@ impl RosterFile {
     ///
     /// A stored change overrides an address that is the same as in the last start. If the operator has edited the node's
     /// own address since then, that address becomes a change itself. An edited address of a peer may be mistyped, so
-    /// this node only tries it in turn with the stored address. A forgotten node stays forgotten.
+    /// this node only tries it in turn with the stored address. A node that moves also tries the unedited addresses,
+    /// because its peers may return to them at the same time. A forgotten node stays forgotten.
     pub(crate) fn restarted(mut self, here: NodeId, mut given: Roster, joins: bool) -> Self {
+        let own = given.address(here).zip(self.configured.address(here));
+        let moves = own.is_some_and(|(new, old)| new != old);
         for (id, address) in given.clone().nodes().filter(|(_, address)| address.is_connectable()) {
             // A recovery may not know the address of a lost node. Its placeholder is less than every address.
             if let Some(lost) = self.changes.get(id).filter(|it| !it.address.is_connectable()) {
@@ -57,7 +60,8 @@ impl RosterFile {
             // After a join, a first list of nodes may be outdated, so it must not move this node. A first address to
             // advertise is deliberate.
             let counts_if_new = id != here || !self.has_joined || joins;
-            let is_edited = self.configured.address(id).map_or(counts_if_new, |it| *it != address);
+            let is_edited =
+                moves || self.configured.address(id).map_or(counts_if_new, |it| *it != address);
             let Some(stored) =
                 self.changes.address(id).filter(|it| is_edited && **it != address).cloned()
             else {
@@ -229,6 +233,17 @@ mod tests {
             let address = file.roster().address(id).unwrap().to_string();
             let found = (&*address, file.edited.has_changes(), file.has_joined);
             assert_eq!(found, (listed, is_tried, joins), "{before:?} on n{here}");
+        }
+    }
+
+    #[test]
+    fn node_that_moves_tries_the_unedited_address_of_a_moved_peer() {
+        let stored: RosterFile = "node 1 0 a:2\nnode 2 0 b:1\nnode 2 1 b:2".parse().unwrap();
+        for (own, expected) in [("a:2", None), ("a:1", Some("b:1"))] {
+            let given = [(1, own), (2, "b:1")].map(|it| (NodeId::new(it.0), it.1.parse().unwrap()));
+            let file = stored.clone().restarted(NodeId::new(1), Roster::configured(given), false);
+            let tried = file.edited.address(NodeId::new(2)).map(ToString::to_string);
+            assert_eq!(tried.as_deref(), expected);
         }
     }
 

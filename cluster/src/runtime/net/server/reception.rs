@@ -108,9 +108,7 @@ impl Reception {
             Initiator::Node { id, boot_id } => {
                 connection.is_for(&cluster.host_of(id))?;
                 if is_dismissed(id) {
-                    self.admission.compare_origins(id, theirs.as_ref(), None)?;
-                    let own = self.admission.declare(id).zip(theirs);
-                    declaration = own.map(|(own, theirs)| own.for_dismissed(theirs));
+                    declaration = theirs.map_or(Ok(None), |it| self.admission.dismiss(id, it))?;
                 } else {
                     // The welcome shows an empty peer whether this node has data, which a refusal would not.
                     if let Some(theirs) = theirs.as_ref().filter(|_| is_empty)

@@ -169,6 +169,7 @@ impl Setup {
             // A refused node leaves no trace, so that the directory remains usable under the right id.
             data_dir.iter().try_for_each(|it| it.check_owner(owner))?;
             self.check_lineage(&*protocol, &file.roster())?;
+            self.check_not_lost(&file.roster())?;
             let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
             file.changes = roster.changes();
             // A member may have been restarted with corrected options while this node waited.
@@ -333,6 +334,18 @@ impl Setup {
         let expected =
             "an empty directory to join: move it away, or put the right one back".to_owned();
         Err(DataDirError::Foreign { path: directory.clone(), found, expected }.into())
+    }
+
+    /// Checks that a joining node has no data from before a recovery that has declared it lost. With the current
+    /// `roster`, it would pass for a new node.
+    fn check_not_lost(&self, roster: &Roster) -> Result<(), StartError> {
+        let Some(path) = self.directory.clone() else { return Ok(()) };
+        if !roster.has_lost_since(self.here, 0) || !self.has_data()? {
+            return Ok(());
+        }
+        let found = "a node that a recovery has declared lost".to_owned();
+        let expected = "an empty directory to join: move it away".to_owned();
+        Err(DataDirError::Foreign { path, found, expected }.into())
     }
 
     /// Lets a node that has joined earlier also try the addresses that an unknown seed lists. The members' options may
