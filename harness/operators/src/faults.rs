@@ -24,6 +24,18 @@ pub(crate) fn short_or_long(rng: &mut Rng) -> Duration {
     rng.span(max / 2..=max)
 }
 
+/// Waits for a random time, or until the nodes have logged a few lines. Each line marks a step of some change.
+pub(crate) fn await_moment(site: &Site, rng: &mut Rng) {
+    if rng.below(4) == 0 {
+        return sleep(short_or_long(rng));
+    }
+    let (start, count) = (site.world.elapsed(), rng.within(1..=12) as usize);
+    let steps = || site.world.log_since(start).iter().filter(|it| it.contains("INFO")).count();
+    while steps() < count && site.world.elapsed() < start + SECOND {
+        sleep(SECOND / 500);
+    }
+}
+
 fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
     let (machine, span) = (site.machine(host), rng.span(SECOND / 2..=5 * SECOND));
     let Some(process) = site.host(host, |it| it.process.clone()) else { return };

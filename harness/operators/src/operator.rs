@@ -17,6 +17,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The exit codes after which the manual says to run a command again.
 const TRANSIENT: [Exit; 2] = [Exit::Code(69), Exit::Code(74)];
 
+/// The description of a directory from before a restore, or from before the cluster was created again.
+pub(crate) const EARLIER_CLUSTER: &str = "a directory of the earlier cluster";
+
 /// The reason why the operator gave a procedure up.
 pub(crate) type Stalled = String;
 
@@ -27,11 +30,13 @@ pub(crate) struct Operator {
     /// The mistake that is still to be made.
     mistake: Option<Mistake>,
     pub(crate) has_erred: bool,
+    /// Whether the procedure is about to end, so that the mistake happens at its next occasion.
+    pub(crate) is_hurried: bool,
 }
 
 impl Operator {
     pub(crate) fn new(site: &Arc<Site>, rng: Rng, mistake: Option<Mistake>) -> Self {
-        Self { site: Arc::clone(site), rng, mistake, has_erred: false }
+        Self { site: Arc::clone(site), rng, mistake, has_erred: false, is_hurried: false }
     }
 
     /// Returns an operator for a preparatory procedure, in which the same mistake can occur independently.
@@ -65,7 +70,8 @@ impl Operator {
                     | Mistake::ListFirst
                     | Mistake::RecoverNeedlessly
                     | Mistake::FoundApart
-            ) || self.rng.below(5) < 2);
+            ) || self.rng.below(5) < 2
+                || self.is_hurried && mistake != Mistake::Skip);
         if slips {
             self.site.note(format_args!("# mistake: {what}"));
             (self.mistake, self.has_erred) = (None, true);
@@ -84,7 +90,7 @@ impl Operator {
                 return Ok(output);
             }
         }
-        let wrong = mistype(command, &mut self.rng)
+        let wrong = mistype(command, "", &mut self.rng)
             .filter(|_| self.slips(Mistake::Mistype, &format!("`{command}` is mistyped")));
         let output = self.essential(host, wrong.as_deref().unwrap_or(command))?;
         if self.slips(Mistake::Repeat, "the command is repeated") {
@@ -162,13 +168,17 @@ impl Operator {
         let old = old.or_else(|| self.without_option(line));
         let old =
             old.filter(|_| self.slips(Mistake::OldCommandLine, "the command line is out of date"));
-        let wrong = mistype(line, &mut self.rng)
+        let wrong = mistype(line, &site.host(host, |it| it.line.clone()), &mut self.rng)
             .filter(|_| self.slips(Mistake::Mistype, &format!("`{line}` is mistyped")));
-        self.choose_directory(host, line);
+        let is_foreign = self.choose_directory(host, line) == Some(EARLIER_CLUSTER);
         if !self.slips(Mistake::Skip, &format!("the node on db-{host} is not started")) {
             site.start(host, old.or(wrong).as_deref().unwrap_or(line));
         }
         site.host(host, |it| it.right_line = line.to_owned());
+        if is_foreign && site.state().is_distinct && self.await_ready(host).is_ok() {
+            site.ledger()
+                .fail("a directory of an earlier cluster is accepted", format!("db-{host}"));
+        }
         if self.slips(Mistake::Interrupt, "the node is killed while it starts") {
             let writes = self.rng.below(48) as u32;
             site.host(host, |it| it.process.as_ref().map(|it| it.kill_after_writes(Some(writes))));
@@ -193,14 +203,14 @@ impl Operator {
         Some(format!("{line}{WITHOUT}--{}", self.rng.pick(&options)?))
     }
 
-    /// May put a wrong directory in the place of the node's own.
-    fn choose_directory(&mut self, host: HostId, line: &str) {
+    /// May put a wrong directory in the place of the node's own, and then returns its description.
+    fn choose_directory(&mut self, host: HostId, line: &str) -> Option<&'static str> {
         let site = Arc::clone(&self.site);
         if self.mistake != Some(Mistake::WrongDirectory)
             || !has_peers(line)
             || site.host(host, |it| it.process.is_some())
         {
-            return;
+            return None;
         }
         let mut choices = site.host(host, |it| it.copies.clone());
         choices.push(("an empty directory", Tree::empty()));
@@ -209,14 +219,17 @@ impl Operator {
                 site.machine(other).copy(DATA).map(|it| ("a directory of another machine", it)),
             );
         }
-        let (name, tree) = choices.swap_remove(self.rng.index(choices.len()));
-        if self
-            .slips(Mistake::WrongDirectory, &format!("{DATA} on db-{host} is replaced by {name}"))
-        {
+        // Only the first choice can be of an earlier cluster, and few runs have one.
+        let is_rare = choices[0].0 == EARLIER_CLUSTER && self.coin();
+        let (name, tree) =
+            choices.swap_remove(if is_rare { 0 } else { self.rng.index(choices.len()) });
+        let what = format!("{DATA} on db-{host} is replaced by {name}");
+        self.slips(Mistake::WrongDirectory, &what).then(|| {
             let own = site.machine(host).copy(DATA);
             site.host(host, |it| it.set_aside = own);
             site.machine(host).put(DATA, Some(&tree));
-        }
+            name
+        })
     }
 
     pub(crate) fn await_ready(&mut self, host: HostId) -> Result<(), Stalled> {

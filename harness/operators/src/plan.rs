@@ -141,6 +141,17 @@ impl fmt::Display for Plan {
 }
 
 impl Step {
+    /// Returns the step that follows if this one has ended without its mistake.
+    pub(crate) fn second_chance(&self) -> Option<Self> {
+        use Mistake::*;
+        let procedure = match self.mistake? {
+            Mistype | OldCommandLine | WrongDirectory => Procedure::Restart,
+            SwitchOn => Procedure::Swap,
+            _ => return None,
+        };
+        Some(Self { procedure, has_faults: false, seed: !self.seed, ..*self })
+    }
+
     fn keeps_disks(&self) -> bool {
         use Procedure::*;
         [Restart, Add, Remove, Swap, Readdress, Rebalance].contains(&self.procedure)

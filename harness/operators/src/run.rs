@@ -85,9 +85,14 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     clients.start();
     procedures::found(&mut Operator::new(site, rng, None)).map_err(stalled)?;
     for step in &plan.steps {
-        keep_copies(site);
-        perform(site, step, &mut clients)?;
-        evidence(site)?;
+        for step in [*step].into_iter().chain(step.second_chance()) {
+            keep_copies(site);
+            let has_erred = perform(site, &step, &mut clients)?;
+            evidence(site)?;
+            if has_erred {
+                break;
+            }
+        }
     }
     clients.stop();
     clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))?;
@@ -112,7 +117,8 @@ fn keep_copies(site: &Site) {
     sleep(3 * SECOND);
 }
 
-fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), Failure> {
+/// Performs `step`, and makes the cluster healthy. Returns `true` if the operator has made a mistake.
+fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool, Failure> {
     site.note(format_args!("# procedure: {:?}", step.procedure));
     let mut rng = Rng::from_seed(step.seed);
     let mut operator = Operator::new(site, rng.fork(0), step.mistake);
@@ -123,7 +129,8 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
         if step.procedure == Procedure::Replace { procedures::ALERT } else { Duration::ZERO };
     let colleague = match step.mistake {
         Some(Mistake::Overlap(procedure)) => Some(spawn(move || {
-            sleep(delay + faults::short_or_long(&mut second.rng));
+            sleep(delay);
+            faults::await_moment(&second.site, &mut second.rng);
             second
                 .site
                 .note(format_args!("# mistake: a colleague starts the procedure {procedure:?}"));
@@ -132,8 +139,9 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
         _ => None,
     };
     let result = procedures::perform(&mut operator, step.procedure, clients);
-    let switches_on = step.mistake == Some(Mistake::SwitchOn) && result.is_ok();
-    let strays = if switches_on { procedures::switch_on(&mut operator) } else { Vec::new() };
+    if step.mistake == Some(Mistake::SwitchOn) && result.is_ok() {
+        procedures::switch_on(&mut operator, step.procedure)?;
+    }
     let is_clean = !operator.has_erred && nemesis.is_none() && colleague.is_none();
     nemesis.into_iter().chain(colleague).for_each(join);
     if is_clean {
@@ -144,23 +152,14 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
                 health::check(site)
             })
         });
-        return settled.map_err(stalled);
+        return settled.map(|()| false).map_err(stalled);
     }
-    // The mistake goes unnoticed for a while.
-    sleep(rng.span(SECOND..=6 * SECOND));
-    // The libraries' clients would learn the roster from a member, but a Redis client or a load balancer would not.
-    if let Some(host) = strays.into_iter().find(|&host| site.is_ready(host)) {
-        return Err(Failure::new(
-            "a second cluster serves",
-            format!("the former member on db-{host} is ready"),
-        ));
-    }
-    if switches_on && step.procedure == Procedure::Replace {
-        health::check_steady(site)
-            .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
+    if step.mistake != Some(Mistake::SwitchOn) {
+        // The mistake goes unnoticed for a while.
+        sleep(rng.span(SECOND..=6 * SECOND));
     }
     if step.mistake == Some(Mistake::Mistype) {
         repair::check_confined(site)?;
     }
-    repair::repair(site, &mut rng)
+    repair::repair(site, &mut rng).map(|()| operator.has_erred)
 }

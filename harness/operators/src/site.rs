@@ -73,6 +73,8 @@ pub(crate) struct State {
     pub(crate) free_ids: Vec<Id>,
     /// The only initial voter, unless all nodes have founded the cluster.
     pub(crate) founder: Option<Id>,
+    /// Whether the cluster has replaced an earlier one without a mistake, so that it cannot continue that cluster.
+    pub(crate) is_distinct: bool,
     /// Whether nodes 1 and 3 share a zone, and likewise nodes 2 and 4.
     pub(crate) has_rack: bool,
     /// The addresses that a command or a node itself has given for each node.

@@ -4,9 +4,23 @@ use std::ops::Range;
 
 use cluster::Rng;
 
+/// The characters between options and between the entries of a list.
+const SEPARATORS: [char; 2] = [' ', ','];
+
 /// Returns `line` with one wrong node id, host or port. Returns `None` if it has none of these.
-pub(crate) fn mistype(line: &str, rng: &mut Rng) -> Option<String> {
-    let range = rng.pick(&numbers(line))?.clone();
+///
+/// If `line` is an edit of `earlier`, the error is usually in an edited entry.
+pub(crate) fn mistype(line: &str, earlier: &str, rng: &mut Rng) -> Option<String> {
+    let is_edited = |number: &Range<usize>| {
+        let start = line[..number.start].rfind(SEPARATORS).map_or(0, |at| at + 1);
+        let entry = line[start..].split(SEPARATORS).next();
+        earlier.split(SEPARATORS).all(|it| Some(it) != entry)
+    };
+    let mut ranges = numbers(line);
+    if !earlier.is_empty() && ranges.iter().any(is_edited) && rng.below(4) > 0 {
+        ranges.retain(is_edited);
+    }
+    let range = rng.pick(&ranges)?.clone();
     let right: u64 = line[range.clone()].parse().ok()?;
     let wrong = if right > 100 { right + 1 } else { (right + rng.below(6)) % 7 + 1 };
     Some(format!("{}{wrong}{}", &line[..range.start], &line[range.end..]))
@@ -39,6 +53,6 @@ mod tests {
         let found: Vec<_> = numbers(line).into_iter().map(|range| &line[range]).collect();
         assert_eq!(found, ["2", "1", "9", "7001", "3", "4", "7002"]);
         let mut rng = Rng::from_seed(1);
-        assert!((0..200).all(|_| mistype(line, &mut rng).is_some_and(|wrong| wrong != line)));
+        assert!((0..200).all(|_| mistype(line, "", &mut rng).is_some_and(|wrong| wrong != line)));
     }
 }

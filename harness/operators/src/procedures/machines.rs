@@ -23,11 +23,13 @@ pub(super) fn pick_member(operator: &mut Operator) -> (Id, HostId) {
 
 /// Restarts some nodes, one at a time. The operator may bring their lists up to date.
 pub(super) fn restart(operator: &mut Operator) -> Result<(), Stalled> {
-    for _ in 0..operator.rng.within(1..=3) {
+    for remaining in (0..operator.rng.within(1..=3)).rev() {
+        operator.is_hurried = remaining == 0;
         let (id, host) = pick_member(operator);
         let mut line = operator.site.host(host, |it| it.right_line.clone());
+        let edits = operator.coin() || operator.is_prone_to(Mistake::Mistype);
         // The ids in the list of `bully` are its initial voters.
-        if line.is_empty() || (operator.site.program != Program::Bully && operator.coin()) {
+        if line.is_empty() || (operator.site.program != Program::Bully && edits) {
             line = operator.site.listing_line(id);
         }
         operator.stop(host);
@@ -284,7 +286,9 @@ pub(super) fn remove(operator: &mut Operator) -> Result<(), Stalled> {
 pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
     let mut old = Vec::from_iter(operator.site.members());
     operator.rng.shuffle(&mut old);
-    old.truncate(operator.rng.within(1..=2) as usize);
+    // Former members are most dangerous as a majority of their list.
+    let wants_majority = operator.is_prone_to(Mistake::SwitchOn) && old.len() <= 3;
+    old.truncate(if wants_majority { 2 } else { operator.rng.within(1..=2) as usize });
     old.iter().try_for_each(|_| add_machine(operator).map(drop))?;
     old.iter().try_for_each(|&member| remove_machine(operator, member))?;
     // A machine stays if its datacentre needs it.
@@ -296,9 +300,19 @@ pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
 
 /// "Change an address", to another port or to another machine.
 pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
-    let (site, (id, old)) = (operator.site.clone(), pick_member(operator));
+    let (member, changes_machine) = (pick_member(operator), operator.coin());
+    move_member(operator, member, changes_machine)
+}
+
+/// Moves a member to a new machine, or to the next port.
+pub(super) fn move_member(
+    operator: &mut Operator,
+    (id, old): (Id, HostId),
+    changes_machine: bool,
+) -> Result<(), Stalled> {
+    let site = operator.site.clone();
     let (before, line) = (site.address(old), site.host(old, |it| it.right_line.clone()));
-    let host = if operator.coin() && !line.is_empty() {
+    let host = if changes_machine && !line.is_empty() {
         // Copying a running node's directory and starting both is a second mistake.
         site.stop(old);
         let disk = site.machine(old).copy(DATA).ok_or("a colleague has already taken the disk")?;

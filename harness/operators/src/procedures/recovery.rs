@@ -2,6 +2,7 @@
 
 use platform::thread::sleep;
 
+use super::former::reaches_member;
 use super::machines::{ALERT, add, add_machine, lose, new_member, pick_member, remove_machine};
 use super::restarts::until_serving;
 use super::roles::add_as;
@@ -59,6 +60,10 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         site.state().members.remove(&id);
     }
     site.ledger().roll_back(begun);
+    let may_return = operator.is_prone_to(Mistake::SwitchOn) && witness.is_none();
+    if may_return && operator.coin() {
+        remove_lineage(operator, &survivors, &lost);
+    }
     let mut is_first = true;
     let recovered = until_serving(operator, clients, |operator, clients| {
         clients.stop();
@@ -131,10 +136,45 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         // The repair forgets the witness.
         site.state().members.remove(&id);
     }
+    if may_return && recovered.is_ok() && operator.coin() {
+        join_with_old_directory(&site, lost[0]);
+    }
     site.state().free_ids = lost.iter().map(|it| it.0).filter(|_| operator.coin()).collect();
     let added = (site.members().len()..3).try_for_each(|_| add(operator));
     site.state().free_ids.clear();
     recovered.and(added)
+}
+
+/// Leaves the directories as after a loss in the cluster's first second, or before the upgrade to lineages.
+fn remove_lineage(operator: &mut Operator, survivors: &[(Id, HostId)], lost: &[(Id, HostId)]) {
+    let site = operator.site.clone();
+    survivors.iter().for_each(|it| _ = site.stop(it.1));
+    let all = [survivors, lost].concat();
+    for host in site.hosts(|_| true).into_iter().filter(|&host| all.iter().all(|it| it.1 != host)) {
+        site.host(host, |it| it.is_outlived = true);
+    }
+    let (nodes, files) = match operator.coin() {
+        true => (&all[..], &["origin", "identity"][..]),
+        false => (survivors, &["origin"][..]),
+    };
+    for &(_, host) in nodes {
+        site.note(format_args!("# db-{host} has not stored the files {files:?} yet"));
+        files.iter().for_each(|it| site.machine(host).put(&format!("{DATA}/{it}"), None));
+    }
+}
+
+/// Starts a lost machine with `--join`, but without emptying its directory. It must exit.
+fn join_with_old_directory(site: &Site, (id, host): (Id, HostId)) {
+    site.note(format_args!("# mistake: the directory on db-{host} is not emptied"));
+    let (machine, line) = (site.machine(host), site.joining_line(id, host));
+    machine.power_on();
+    site.typed(host, format_args!("{} run {line} &", site.program));
+    let node = site.spawn_node(&machine, &line);
+    if node.wait(2 * ALERT).is_none() {
+        site.ledger().fail("a lost node joins with its data", format!("n{id} on db-{host}"));
+    }
+    node.kill();
+    machine.power_off();
 }
 
 /// May start the `lost` machines with empty directories and their old lists, and returns them.
@@ -143,7 +183,7 @@ fn start_empty_replacements(operator: &mut Operator, lost: &[(Id, HostId)]) -> V
     let hosts = Vec::from_iter(lost.iter().map(|it| it.1));
     // Nodes that list no survivor would found a cluster.
     if site.rarity.is_some()
-        || !hosts.iter().all(|&host| super::reaches_member(&site, host))
+        || !hosts.iter().all(|&host| reaches_member(&site, host))
         || !operator.slips(Mistake::WrongDirectory, "empty replacements start before the survivors")
     {
         return Vec::new();

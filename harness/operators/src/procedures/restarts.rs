@@ -3,9 +3,9 @@
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
-use super::machines::pick_member;
+use super::machines::{move_member, pick_member};
 use crate::clients::{self, Clients, TTL};
-use crate::operator::{Operator, Stalled};
+use crate::operator::{EARLIER_CLUSTER, Operator, Stalled};
 use crate::plan::Rarity;
 use crate::program::Program;
 use crate::site::{DATA, SECOND};
@@ -39,13 +39,18 @@ fn start_with_seeds(operator: &mut Operator) -> Result<(), Stalled> {
     site.members().into_values().try_for_each(|host| operator.await_ready(host))
 }
 
-/// "Change an address", for all nodes at once.
+/// "Change an address", for all nodes at once. They may return from addresses to which they have moved one at a time.
 pub(super) fn readdress_all(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
     let site = operator.site.clone();
+    let returns = operator.coin();
+    for member in site.members().into_iter().filter(|_| returns) {
+        move_member(operator, member, false)?;
+        sleep(SECOND);
+    }
     clients.stop();
     for host in site.members().into_values() {
         site.stop(host);
-        site.host(host, |it| it.port += 1);
+        site.host(host, |it| it.port = if returns { it.port - 1 } else { it.port + 1 });
     }
     site.members().into_iter().for_each(|(id, host)| operator.start(host, &site.listing_line(id)));
     clients.start();
@@ -60,8 +65,7 @@ fn clear(operator: &mut Operator, clients: &mut Clients) {
     site.state().hosts.iter_mut().for_each(|host| host.is_outlived = true);
     for host in site.members().into_values() {
         site.host(host, |it| it.is_outlived = false);
-        let old =
-            site.machine(host).copy(DATA).map(|it| ("a directory of the earlier cluster", it));
+        let old = site.machine(host).copy(DATA).map(|it| (EARLIER_CLUSTER, it));
         site.host(host, |it| (it.copies, it.set_aside) = (Vec::from_iter(old), None));
         operator.stop(host);
         operator.empty(host);

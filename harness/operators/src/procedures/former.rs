@@ -1,0 +1,94 @@
+//! Switches on machines that were removed, replaced or declared lost.
+
+use machines::Tree;
+use platform::thread::sleep;
+
+use crate::failure::Failure;
+use crate::health;
+use crate::operator::{Operator, has_peers};
+use crate::plan::Procedure;
+use crate::settings::with_other_setting;
+use crate::site::{DATA, HostId, SECOND, Site, WITHOUT};
+
+/// Starts machines that are no longer members after `procedure`, as if their power had returned. They have their old
+/// directories, empty ones, or first the one and then the other.
+pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result<(), Failure> {
+    let (site, members) = (operator.site.clone(), operator.site.members());
+    let is_retired = |host: &HostId| !members.values().any(|it| it == host);
+    let mut retired =
+        Vec::from_iter(site.hosts(|it| !it.line.is_empty()).into_iter().filter(is_retired));
+    operator.rng.shuffle(&mut retired);
+    let mut informed = retired.clone();
+    informed.retain(|&host| reaches_member(&site, host));
+    if informed.len() < 2 || operator.rng.below(8) == 0 {
+        // A single machine cannot serve by itself. Several can, if no member tells them better.
+        retired.truncate(1);
+    } else {
+        retired = informed;
+    }
+    let may_ask = retired.iter().all(|&host| site.host(host, |it| has_peers(&it.line)));
+    let rounds = match operator.rng.below(4) {
+        _ if retired.is_empty() => &[][..],
+        0 if may_ask => &[true],
+        1 | 2 if may_ask => &[false, true],
+        _ => &[false],
+    };
+    for &wipes in rounds {
+        operator.has_erred = true;
+        let strays = start_all(operator, &retired, wipes);
+        sleep(operator.rng.span(SECOND..=6 * SECOND));
+        // The libraries' clients would learn the roster from a member, but a Redis client or a load balancer would not.
+        if let Some(host) = strays.into_iter().find(|&host| site.is_ready(host)) {
+            let detail = format!("the former member on db-{host} is ready");
+            return Err(Failure::new("a second cluster serves", detail));
+        }
+        if procedure == Procedure::Replace {
+            health::check_steady(&site)
+                .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
+        }
+    }
+    Ok(())
+}
+
+/// Starts the nodes on `hosts`. Returns those that can learn that they must not serve.
+fn start_all(operator: &mut Operator, hosts: &[HostId], wipes: bool) -> Vec<HostId> {
+    let (site, has_changed_setting) = (operator.site.clone(), operator.rng.below(3) == 0);
+    let (mut strays, setting) = (Vec::new(), operator.rng.clone());
+    for &host in hosts.iter().filter(|_| wipes) {
+        site.host(host, |it| {
+            it.is_enabled = false;
+            it.process.take().inspect(|it| it.kill());
+            it.machine.put(DATA, Some(&Tree::empty()));
+        });
+    }
+    for &host in hosts {
+        let directory = if wipes { " with an empty directory" } else { "" };
+        site.note(format_args!("# mistake: db-{host} is switched on{directory}"));
+        let (process, line) = site.host(host, |it| {
+            it.is_lost = false;
+            it.machine.power_on();
+            (it.process.clone().filter(|it| it.exit().is_none()), it.line.clone())
+        });
+        if let Some(hung) = process {
+            hung.set_frozen(false);
+            continue;
+        }
+        // An empty node with `--join` becomes a member again.
+        let is_stray = if wipes { !line.contains("--join") } else { reaches_member(&site, host) };
+        strays.extend(is_stray.then_some(host));
+        match has_changed_setting && !line.contains(WITHOUT) {
+            true => site.start(host, &with_other_setting(&site, &line, &mut setting.clone()).0),
+            false => site.start(host, &line),
+        }
+        sleep(operator.rng.span(SECOND / 100..=SECOND / 2));
+    }
+    strays
+}
+
+/// Returns `true` if the command line on `host` has the current address of a member of the same cluster.
+pub(super) fn reaches_member(site: &Site, host: HostId) -> bool {
+    let line = site.host(host, |it| it.line.clone());
+    let is_listed =
+        |(id, member): (_, HostId)| line.contains(&format!("{id}={}", site.address(member)));
+    site.members().into_iter().any(is_listed) && !site.host(host, |it| it.is_outlived)
+}
