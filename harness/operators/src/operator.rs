@@ -128,7 +128,7 @@ impl Operator {
     }
 
     /// Runs a command that is killed, or whose machine fails, after some of its writes.
-    fn interrupted(&mut self, host: HostId, command: &str) -> String {
+    pub(crate) fn interrupted(&mut self, host: HostId, command: &str) -> String {
         let (process, machine) = (self.site.begin(host, command), self.site.machine(host));
         let most = 8 << self.rng.below(3);
         let (writes, how) =

@@ -132,7 +132,11 @@ fn forget_mistyped_voter(site: &Site, id: Id, host: HostId) {
 fn repair_process(site: &Site, id: Id, host: HostId) {
     let (is_right, refusal) =
         site.host(host, |it| (it.is_enabled && it.line == it.right_line, it.refusal.take()));
-    let advises = |phrase| is_right && refusal.as_ref().is_some_and(|words| words.contains(phrase));
+    let has_listen =
+        site.host(host, |it| it.line.starts_with(&format!("{} --listen", it.right_line)));
+    let advises = |phrase| {
+        (is_right || has_listen) && refusal.as_ref().is_some_and(|words| words.contains(phrase))
+    };
     let must_empty = EMPTY_IT.into_iter().any(advises);
     let (line, port) = site.host(host, |it| (it.right_line.clone(), it.port));
     let restore = site.host(host, |it| it.restore.clone());

@@ -26,10 +26,12 @@ fn variants(site: &Site) -> Vec<[&'static str; 3]> {
             vec![[ELECTION[0], ELECTION[1], "election-timeout"], ["--ttl-default 7s", "", "ttl"]]
         }
         Program::Quorum => {
+            let write_quorum =
+                if has("--write-quorum 1") { "--write-quorum 1" } else { "--write-quorum 3" };
             let mut all = vec![
                 ["--value-max 2", "", "max"],
                 ["--read-quorum all", "--read-quorum 3", "read"],
-                ["--write-quorum all", "--write-quorum 3", "write"],
+                ["--write-quorum all", write_quorum, "write"],
             ];
             all.extend(has("--redis-keyspace cell").then_some([
                 "",

@@ -30,6 +30,18 @@ pub(super) fn owners<const N: usize>(site: &Site) -> Outcome<[Locks; N]> {
     Ok(std::array::from_fn(|_| Locks::new(caller.clone(), "tester")))
 }
 
+/// Runs a command with `--url`. It must exit with `code` and print all of `texts`.
+pub(super) fn expect_by_url(
+    site: &Site,
+    command: &str,
+    code: u8,
+    texts: &[&str],
+) -> Outcome<String> {
+    let command = format!("{command} --url {}", url(site, &site.contacts(0)));
+    site.typed(0, format_args!("dlock {command}"));
+    judge(&command, wait(&site.spawn(&site.machine(0), &command)), code, texts)
+}
+
 /// Lets waiters queue behind a holder that never releases its lock.
 fn check_queue(site: &Site, mut rng: Rng) -> Outcome {
     let ([holder, impatient, cancelled, first, second], ttl) =
@@ -158,11 +170,7 @@ fn check_listings(tester: &mut Tester) -> Outcome {
     let cells = row(&table, "listed")?;
     same("the TTL and the waiters", [cells[3], cells[5]], ["30s", "1"])?;
     tester.expect("inspect nightly", 2, &["use --url"])?;
-    let by_url = |command: &str, texts: &[&str]| {
-        let command = format!("{command} --url {}", url(&site, &site.contacts(0)));
-        site.typed(0, format_args!("dlock {command}"));
-        judge(&command, wait(&site.spawn(&site.machine(0), &command)), 0, texts)
-    };
+    let by_url = |command: &str, texts: &[&str]| expect_by_url(&site, command, 0, texts);
     let table = by_url("locks", &[])?;
     let cells = row(&table, "nightly")?;
     same("the owner and the state", [cells[1], cells[3]], ["cron", "held"])?;

@@ -131,11 +131,19 @@ fn check_layout(tester: &mut Tester) -> Outcome {
     let preview = tester.expect(&format!("layout --preview {all}=400"), 0, &["will hold"])?;
     same("the layout after a preview", tester.expect("layout", 0, &[])?, before)?;
     let after = tester.expect(&format!("layout {all}=400"), 0, &["400"])?;
-    let mut percent = 0;
+    let mut percent = 0_usize;
     for name in site.members().keys().map(|id| format!("n{id}")) {
         let holds = row(&after, &name)?[2];
         same(format_args!("the share of {name}"), holds, row(&preview, &name)?[3])?;
-        percent += holds.trim_end_matches(" %").parse::<usize>()?;
+        let cells = row(&preview, &name)?;
+        let share = |column: usize| cells[column].trim_end_matches(" %").parse::<usize>();
+        let [before, after, fetches] = [share(2)?, share(3)?, share(4)?];
+        // A node fetches at least its growth, and only keys that it lacks. Each share is rounded.
+        ensure!(
+            before + fetches + 1 >= after && before + fetches <= 101 && fetches <= after,
+            "{name} fetches a wrong share: {preview}"
+        );
+        percent += after;
     }
     ensure!(
         percent.abs_diff(100 * site.members_min()) <= site.members().len(),

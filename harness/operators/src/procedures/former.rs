@@ -26,7 +26,11 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
     } else {
         retired = informed;
     }
-    let may_ask = retired.iter().all(|&host| site.host(host, |it| has_peers(&it.line)));
+    // An empty node that is its only voter founds a cluster unless it reaches a member.
+    let may_ask = retired.iter().all(|&host| {
+        let line = site.host(host, |it| it.line.clone());
+        has_peers(&line) && (!line.contains("--voters") || reaches_member(&site, host))
+    });
     let rounds = match operator.rng.below(4) {
         _ if retired.is_empty() => &[][..],
         0 if may_ask => &[true],

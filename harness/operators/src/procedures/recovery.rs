@@ -220,10 +220,13 @@ pub(super) fn recover_needlessly(operator: &mut Operator) -> Result<(), Stalled>
     {
         let kept = others.skip(1).filter(|_| operator.coin()).map(|it| it.0).chain([id]);
         let kept = Vec::from_iter(kept.map(|it| it.to_string())).join(",");
-        site.run(
-            host,
-            &format!("recover --data {DATA} --id {id} --nodes {all} --survivors {kept}"),
-        );
+        let command = format!("recover --data {DATA} --id {id} --nodes {all} --survivors {kept}");
+        if operator.rng.below(3) == 0 {
+            site.note("# the operator notices the mistake, and interrupts the command");
+            operator.interrupted(host, &command);
+        } else {
+            site.run(host, &command);
+        }
     }
     operator.start(host, &site.host(host, |it| it.right_line.clone()));
     if operator.await_ready(host).is_ok() && health::active_count(&site, id, host) == Some(1) {

@@ -46,6 +46,7 @@ pub(crate) struct KnownPeers<'a> {
     /// Whether the node has not been part of a cluster yet.
     pub(crate) is_new: bool,
     pub(crate) roster: &'a RosterFile,
+    /// Returns `true` for the node itself, and for the peers that it has met.
     pub(crate) has_met: &'a dyn Fn(NodeId) -> bool,
 }
 

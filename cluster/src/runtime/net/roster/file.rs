@@ -36,6 +36,8 @@ pub(crate) struct RosterFile {
     pub(crate) changes: Roster,
     /// Further addresses to try for peers, each with the version of the change that it contradicts. They are not stored.
     pub(crate) edited: Roster,
+    /// Like `edited`, for the unedited addresses that a node tries after its own move.
+    pub(crate) former: Roster,
 }
 
 impl RosterFile {
@@ -60,20 +62,21 @@ impl RosterFile {
             // After a join, a first list of nodes may be outdated, so it must not move this node. A first address to
             // advertise is deliberate.
             let counts_if_new = id != here || !self.has_joined || joins;
-            let is_edited =
-                moves || self.configured.address(id).map_or(counts_if_new, |it| *it != address);
-            let Some(stored) =
-                self.changes.address(id).filter(|it| is_edited && **it != address).cloned()
+            let is_edited = self.configured.address(id).map_or(counts_if_new, |it| *it != address);
+            let Some(stored) = self.changes.address(id).filter(|it| **it != address).cloned()
             else {
                 continue;
             };
-            if id == here || Planted::ambient().is(Bug::SpreadsEditedAddresses) {
+            let entry =
+                |address| Entry { version: self.changes.version(id), is_forgotten: false, address };
+            if !is_edited {
+                if moves {
+                    self.former.insert(id, entry(address));
+                }
+            } else if id == here || Planted::ambient().is(Bug::SpreadsEditedAddresses) {
                 self.changes.change(id, address, false);
             } else {
-                self.edited.insert(
-                    id,
-                    Entry { version: self.changes.version(id), is_forgotten: false, address },
-                );
+                self.edited.insert(id, entry(address));
                 // The address also counts as edited in later starts, until the peer has confirmed it.
                 given.insert(id, Entry { version: 0, is_forgotten: false, address: stored });
             }
@@ -174,15 +177,14 @@ pub fn forget_lost<T, E: From<DataDirError>>(
         let version = roster.version(id).saturating_add(leap);
         lost.changes.insert(id, Entry { version, is_forgotten: true, address });
     }
+    // The marker comes first. Otherwise, a node could dismiss the lost nodes without checking that they do not serve.
+    data_dir::create_marker(directory, RECOVERING_FILE)?;
     // If the process dies before `recover` is done, the survivors wait for a majority, and the operator tries again.
     match lost.changes.has_changes() && !Planted::ambient().is(Bug::RecoversWithoutForgetting) {
         true => lost.write_as(directory, LOST_FILE)?,
         false => data_dir::remove(directory, LOST_FILE)?,
     }
-    let recovered = data_dir::create_marker(directory, RECOVERING_FILE)
-        .map_err(E::from)
-        .and_then(|()| recover());
-    let output = recovered.inspect_err(|_| {
+    let output = recover().inspect_err(|_| {
         // The error of `recover` matters more.
         let _ = before.map_or_else(
             || data_dir::remove(directory, LOST_FILE),
@@ -242,7 +244,7 @@ mod tests {
         for (own, expected) in [("a:2", None), ("a:1", Some("b:1"))] {
             let given = [(1, own), (2, "b:1")].map(|it| (NodeId::new(it.0), it.1.parse().unwrap()));
             let file = stored.clone().restarted(NodeId::new(1), Roster::configured(given), false);
-            let tried = file.edited.address(NodeId::new(2)).map(ToString::to_string);
+            let tried = file.former.address(NodeId::new(2)).map(ToString::to_string);
             assert_eq!(tried.as_deref(), expected);
         }
     }

@@ -19,6 +19,8 @@ pub(crate) struct ServerHandler {
     pub(crate) server: Arc<ServerState>,
     /// The addresses of peers that the operator has edited, each with the version of the entry that it contradicts.
     pub(crate) edited: Roster,
+    /// Like `edited`, for addresses that count only if the peer has announced a later move.
+    pub(crate) former: Roster,
     /// The version of the peer table that the connectors and clients follow.
     pub(crate) version: usize,
     pub(crate) workers: Arc<dyn Workers>,
@@ -30,12 +32,14 @@ impl ServerHandler {
         if std::mem::replace(&mut self.version, version) != version {
             let peers = self.server.peers.latest();
             let target = |(id, address)| {
-                let edited = self
-                    .edited
-                    .address(id)
-                    .filter(|_| self.edited.version(id) == peers.roster.version(id));
-                let addresses = [address].into_iter().chain(edited.cloned()).collect();
-                Some((id, Target { line: peers.link(id)?.clone(), addresses }))
+                let (link, version) = (peers.link(id)?, peers.roster.version(id));
+                let [edited, former] = [&self.edited, &self.former]
+                    .map(|it| it.address(id).filter(|_| it.version(id) == version).cloned());
+                // A replaced machine may still run at a former address.
+                let needs_move = edited.is_none() && former.is_some();
+                link.set_astray_version_min(if needs_move { version.saturating_add(1) } else { 0 });
+                let addresses = [address].into_iter().chain(edited.or(former)).collect();
+                Some((id, Target { line: link.clone(), addresses }))
             };
             self.connectors.retarget(peers.roster.nodes().filter_map(target).collect());
             self.acceptor.send_to_clients(&peers.roster);

@@ -140,7 +140,7 @@ impl Launch {
             net: Arc::clone(&state.net),
             budgets: ClientBudgets::of(&state.net.budget),
         };
-        let edited = std::mem::take(&mut file.edited);
+        let (edited, former) = (std::mem::take(&mut file.edited), std::mem::take(&mut file.former));
         let keeper = RosterKeeper {
             keeper: Keeper::new(here, file.roster(), has_data),
             server: Arc::clone(&state),
@@ -156,6 +156,7 @@ impl Launch {
             connectors: Connectors::new(&state.net),
             server: Arc::clone(&state),
             edited,
+            former,
             version: 0,
             workers: Arc::clone(&workers),
         };

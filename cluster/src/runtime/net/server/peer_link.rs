@@ -1,6 +1,6 @@
 //! A server's outbound connection to one peer.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use crossbeam_channel::Sender;
@@ -41,6 +41,8 @@ pub(crate) struct PeerLink {
     changes: Mutex<Roster>,
     /// Whether the peer of the current connection stores lineages, and may lack the lineage of this node.
     awaits_lineage: AtomicBool,
+    /// The least version that the peer must have for its own entry if it replies at another address than the listed one.
+    astray_version_min: AtomicU64,
     net: Arc<NetContext>,
     roster_tasks: Sender<RosterTask>,
     /// Tells the node that the peer has exited, or has refused it.
@@ -65,6 +67,7 @@ impl PeerLink {
             is_outdated: AtomicBool::new(false),
             changes: Mutex::default(),
             awaits_lineage: AtomicBool::new(false),
+            astray_version_min: AtomicU64::new(0),
             net,
             roster_tasks,
             tell: Box::new(tell),
@@ -73,6 +76,10 @@ impl PeerLink {
 
     pub(crate) fn is_open(&self) -> bool {
         lock(&self.connection).is_some()
+    }
+
+    pub(crate) fn set_astray_version_min(&self, version: u64) {
+        self.astray_version_min.store(version, Ordering::Relaxed);
     }
 
     pub(crate) fn note_inbound(&self, connection: &Arc<Connection>) {
@@ -159,6 +166,14 @@ impl ConnectorEvents for PeerLink {
         let changes = lock(&self.changes);
         let listed_at = changes.address(self.here).map_or(0, |_| changes.version(self.here));
         Extension { listed_at, declaration, ..Extension::default() }
+    }
+
+    fn check_astray(&self, listed_at: u64) -> Result<(), Refused> {
+        if listed_at >= self.astray_version_min.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let detail = format!("{} has left this address: stop the process there", self.to);
+        Err(Refused::new(Reason::Incarnation, detail))
     }
 
     fn on_welcome(

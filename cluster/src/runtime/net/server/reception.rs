@@ -99,8 +99,9 @@ impl Reception {
         connection.limit(hello.frame_max);
         let welcome = |declaration| {
             let welcome = Welcome { boot_id: self.boot_id, frame_max: limits.frame_max };
+            let listed_at = roster.address(self.here).map_or(0, |_| roster.version(self.here));
             let extension =
-                Extension { node: Some(self.here), declaration, ..Extension::default() };
+                Extension { node: Some(self.here), listed_at, declaration, ..Extension::default() };
             handshake::send(connection, Kind::Welcome, &welcome, is_extended.then_some(extension))
         };
         let declaration;

@@ -34,6 +34,8 @@ pub(crate) struct Rivals {
     roster: Roster,
     net: Arc<NetContext>,
     planted: Planted,
+    /// The replies of the first round. Another survivor may make these nodes exit before the second round.
+    earlier: BTreeMap<Address, Roster>,
 }
 
 impl Rivals {
@@ -48,9 +50,10 @@ impl Rivals {
         let Some(rival) = data_dir::read(directory, RECOVERING_FILE, LENGTH_MAX)? else {
             return Ok(None);
         };
-        let check = Self { directory: directory.to_owned(), here, roster, net: net(), planted };
+        let (directory, earlier) = (directory.to_owned(), BTreeMap::new());
+        let check = Self { directory, here, roster, net: net(), planted, earlier };
         match rival.is_empty() {
-            true => check.ask(&BTreeSet::new()).map(|()| Some(check)),
+            true => check.ask(&BTreeSet::new()).map(|earlier| Some(Self { earlier, ..check })),
             false => Err(check.refusal(&rival)),
         }
     }
@@ -61,15 +64,18 @@ impl Rivals {
         Ok(data_dir::remove(&self.directory, RECOVERING_FILE)?)
     }
 
-    fn ask(&self, callers: &BTreeSet<NodeId>) -> Result<(), StartError> {
+    /// Runs a round, and returns its replies.
+    fn ask(&self, callers: &BTreeSet<NodeId>) -> Result<BTreeMap<Address, Roster>, StartError> {
         let replies = self.fetch_rosters()?;
         let hidden = || {
-            let caller = callers.iter().find(|&&id| !has_replied(id, &self.roster, &replies));
+            let is_silent =
+                |id| [&self.earlier, &replies].iter().all(|it| !has_replied(id, &self.roster, it));
+            let caller = callers.iter().find(|&&id| is_silent(id));
             let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
             Some(format!("an unknown address of {caller}"))
         };
         let rival = self.first_with_log(&serving(&replies, &self.roster))?;
-        let Some(rival) = rival.or_else(hidden) else { return Ok(()) };
+        let Some(rival) = rival.or_else(hidden) else { return Ok(replies) };
         // The refusal must last, or the service manager would start this node as soon as the rival restarts.
         data_dir::replace(&self.directory, RECOVERING_FILE, &rival)?;
         Err(self.refusal(&rival))

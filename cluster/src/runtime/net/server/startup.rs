@@ -191,7 +191,7 @@ impl Setup {
             let known = voters::KnownPeers {
                 is_new: claim.is_empty || self.is_undecided()?,
                 roster: &file,
-                has_met: &|id| !disk.marks_of(id).is_empty(),
+                has_met: &|id| id == self.here || !disk.marks_of(id).is_empty(),
             };
             if let Some(sole) = voters::replace(data_dir.path(), &configured, &known)? {
                 caller_checks.push(Box::new(|callers| Ok(sole.finish(callers)?)));

@@ -49,6 +49,11 @@ pub(crate) trait ConnectorEvents: Send + Sync + 'static {
     /// Returns the extension to send with the hello.
     fn extension(&self) -> Extension;
 
+    /// Checks a node that has replied at another address than its listed one. This precedes `on_welcome`.
+    fn check_astray(&self, _listed_at: u64) -> Result<(), Refused> {
+        Ok(())
+    }
+
     /// Checks the remote node's welcome. Clients accept every welcome.
     fn on_welcome(&self, _: Welcome, _: Option<Extension>) -> Result<(), ConnectionError> {
         Ok(())
@@ -317,7 +322,7 @@ impl Connector {
     }
 
     fn read(&mut self, cx: &mut LoopContext<'_>) {
-        let Self { line, state, to, net, .. } = self;
+        let Self { line, state, to, net, turn, .. } = self;
         let was_open = matches!(state, State::Open(_));
         let (State::Handshaking { open, .. } | State::Open(open)) = state else { return };
         let mut is_welcome = false;
@@ -330,6 +335,9 @@ impl Connector {
                     let anonymous = || Refused::new(Reason::Garbled, "a welcome without an id");
                     *to = extension.as_ref().and_then(|it| it.node).ok_or_else(anonymous)?;
                     connection.is_for(&net.cluster.host_of(*to))?;
+                }
+                if *turn > 0 {
+                    line.check_astray(extension.as_ref().map_or(0, |it| it.listed_at))?;
                 }
                 line.on_welcome(welcome, extension)?;
                 line.on_open(&connection);

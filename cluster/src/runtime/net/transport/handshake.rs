@@ -39,7 +39,7 @@ pub(crate) struct Welcome {
 pub(crate) struct Extension {
     /// The node in the sender's process. The receiver checks the id against the sender's certificate.
     pub(crate) node: Option<NodeId>,
-    /// The version of the roster entry that lists a connecting node, or 0 if no change lists it.
+    /// The version of the roster entry that lists the sending node, or 0 if no change lists it.
     pub(crate) listed_at: u64,
     /// Whether the receiver ignores [`Hello::to`].
     pub(crate) is_for_any: bool,
