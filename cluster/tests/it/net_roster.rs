@@ -139,6 +139,21 @@ fn node_moves_when_its_own_address_is_edited() {
 }
 
 #[test]
+fn moved_node_refuses_the_machine_at_a_former_address_of_its_peer() {
+    let hosts = Hosts::new();
+    let [first, second] = [1, 2].map(|id| hosts.start(id, 2));
+    assert_reaches(&first, &second);
+    drop(second);
+    let closed = "127.0.0.1:1".parse().unwrap();
+    first.port().unwrap().change_roster(&Move(n(2), closed), LONG).unwrap();
+    drop(first);
+    let _replaced = hosts.start(2, 2);
+    let nodes = [(n(1), hosts.address(4)), (n(2), hosts.address(2))];
+    let first = hosts.builder(1, 4).nodes(nodes).start().unwrap();
+    eventually("the replaced machine is refused", || first.refused(Reason::Incarnation) > 0);
+}
+
+#[test]
 fn concurrent_changes_converge() {
     let (hosts, (servers, _)) = (Hosts::new(), servers(3));
     servers[0].port().unwrap().change_roster(&Add(n(7), hosts.address(6)), LONG).unwrap();
