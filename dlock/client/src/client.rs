@@ -82,8 +82,8 @@ impl ConnectOptions {
 
 /// A client for locks and elections. Created by [`connect`].
 ///
-/// Clones share their connections and their lease. Locks are not reentrant: two requests exclude each other even if they
-/// come from the same client.
+/// Clones share their connections, and those with the same TTL share their lease. Locks are not reentrant: two requests
+/// exclude each other even if they come from the same client.
 #[derive(Clone)]
 #[must_use]
 pub struct Client(Context);
@@ -96,7 +96,7 @@ impl Client {
 
     /// Returns a clone whose locks expire `ttl` after their last renewal. The default is 10 s, and the minimum 100 ms.
     pub fn with_ttl(&self, ttl: Duration) -> Self {
-        Self(Context { ttl, sessions: Arc::default(), ..self.0.clone() })
+        Self(Context { ttl, ..self.0.clone() })
     }
 
     /// Returns a clone whose calls retry for `timeout`, in addition to any time in a queue. The default is 5 s.

@@ -419,6 +419,15 @@ fn waiter_whose_session_has_ended_gets_a_valid_lock() {
 }
 
 #[test]
+fn clones_share_a_session_only_if_their_ttls_are_equal() {
+    let (_directory, _, client, _) = setup();
+    let [first, second, longer] = [("a", HOUR), ("b", HOUR), ("c", 2 * HOUR)]
+        .map(|(name, ttl)| ok(client.with_ttl(ttl).lock(name)));
+    assert_eq!(first.session(), second.session());
+    assert_ne!(first.session(), longer.session());
+}
+
+#[test]
 fn lock_is_renewed_beyond_its_ttl() {
     let (_directory, _, client, other) = setup();
     let ttl = Duration::from_secs(1);

@@ -79,8 +79,6 @@ impl Reply {
 
 struct Locks {
     client: dlock::Client,
-    /// Requests with the same TTL share a lease, as they do in an application.
-    by_ttl: Mutex<HashMap<Duration, dlock::Client>>,
     /// The guard of each owner. An owner holds one lock at a time.
     guards: Mutex<HashMap<u32, Guard>>,
 }
@@ -92,10 +90,8 @@ impl Locks {
             |guard: &Guard| guard.check().map(|until| until.saturating_duration_since(received));
         match request {
             Request::Acquire { lock, owner, ttl, wait } => {
-                let new = || self.client.with_ttl(ttl);
-                let client = locked(&self.by_ttl).entry(ttl).or_insert_with(new).clone();
-                let guard =
-                    client.acquire(LockRequest::exclusive(name(lock)).with_wait(wait)).wait()?;
+                let request = LockRequest::exclusive(name(lock)).with_wait(wait);
+                let guard = self.client.with_ttl(ttl).acquire(request).wait()?;
                 let (token, valid_for) =
                     (guard.token().get(), validity(&guard).unwrap_or_default());
                 locked(&self.guards).insert(owner, guard);
@@ -140,7 +136,7 @@ pub(crate) fn serve(url: &str, recording: &Path) -> anyhow::Result<()> {
     let mut application =
         Application::start(&std::process::id().to_string(), backend, Arc::new(recording));
     thread::spawn(move || application.run(2, Duration::MAX));
-    let locks = Arc::new(Locks { client, by_ttl: Mutex::default(), guards: Mutex::default() });
+    let locks = Arc::new(Locks { client, guards: Mutex::default() });
     for line in io::stdin().lines() {
         let (number, request): (u64, Request) = serde_json::from_str(&line?)?;
         let locks = Arc::clone(&locks);

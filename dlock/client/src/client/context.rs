@@ -11,13 +11,16 @@ use crate::attempts::Attempts;
 use crate::backend::task::{locked, random_id};
 use crate::backend::{Backend, process_name};
 
+/// The TTL and the lock delay, which all requests of a session have in common.
+type Terms = (Duration, Duration);
+
 #[derive(Clone)]
 pub(super) struct Context {
     pub(super) store: Arc<Store>,
     /// The acquisitions and releases in progress.
     pub(super) attempts: Attempts,
-    /// The sessions that new requests join, by lock delay. Clients with another TTL have other sessions.
-    pub(super) sessions: Arc<Mutex<BTreeMap<Duration, Weak<Session>>>>,
+    /// The sessions that new requests join.
+    pub(super) sessions: Arc<Mutex<BTreeMap<Terms, Weak<Session>>>>,
     pub(super) owner: Arc<str>,
     pub(super) ttl: Duration,
     pub(super) timeout: Duration,
@@ -40,15 +43,15 @@ impl Context {
     /// Registers a request with the current session or a new one. Returns the request's ticket and its session.
     pub(super) fn register(&self, request: &LockRequest) -> (u64, Arc<Session>) {
         let (ticket, names) = (random_id(), &request.names);
-        let mut sessions = locked(&self.sessions);
-        let current = sessions.get(&request.lock_delay).and_then(Weak::upgrade);
+        let (terms, mut sessions) = ((self.ttl, request.lock_delay), locked(&self.sessions));
+        let current = sessions.get(&terms).and_then(Weak::upgrade);
         if let Some(session) = current.filter(|session| session.join(ticket, names)) {
             return (ticket, session);
         }
         let session = Session::new(Arc::clone(&self.store), self.ttl, request.lock_delay);
         session.join(ticket, names);
         sessions.retain(|_, session| session.strong_count() > 0);
-        sessions.insert(request.lock_delay, Arc::downgrade(&session));
+        sessions.insert(terms, Arc::downgrade(&session));
         drop(sessions);
         Arc::clone(&session).start();
         (ticket, session)

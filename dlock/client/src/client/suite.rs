@@ -95,7 +95,8 @@ impl Suite {
 
     /// Acquires a lock in a session of its own, and then ends that session.
     fn expired_holder(&self, request: LockRequest) -> Guard {
-        let guard = ok(self.a.with_ttl(LONG).acquire(request));
+        let client = Client::new(Arc::clone(&self.backends[0])).with_ttl(LONG).with_timeout(LONG);
+        let guard = ok(client.with_owner("a").acquire(request));
         ok(self.backends[0].close_session(guard.session()));
         guard
     }
