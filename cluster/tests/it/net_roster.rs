@@ -154,6 +154,23 @@ fn moved_node_refuses_the_machine_at_a_former_address_of_its_peer() {
 }
 
 #[test]
+fn node_with_seeds_drops_an_id_that_only_its_earlier_list_had() {
+    let hosts = Hosts::new();
+    let first = hosts.start(1, 1);
+    drop(hosts.joiner(2, 2).start().unwrap());
+    let stray = (n(9), "127.0.0.1:1".parse::<Address>().unwrap());
+    let restart = |nodes: &[(NodeId, Address)]| {
+        let server = hosts.joiner(2, 2).nodes(nodes.to_vec()).start().unwrap();
+        server.port().unwrap().members().to_vec()
+    };
+    assert_eq!(restart(std::slice::from_ref(&stray)), [n(1), n(2), n(9)]);
+    assert_eq!(restart(&[]), [n(1), n(2)]);
+    restart(&[stray]);
+    drop(first);
+    assert_eq!(restart(&[]), [n(1), n(2), n(9)], "without a reply, the node may be a founder");
+}
+
+#[test]
 fn concurrent_changes_converge() {
     let (hosts, (servers, _)) = (Hosts::new(), servers(3));
     servers[0].port().unwrap().change_roster(&Add(n(7), hosts.address(6)), LONG).unwrap();

@@ -1,5 +1,6 @@
 //! Stores a node's [identity](super::marks) and [lineage](super::lineage) in its directory.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -256,6 +257,17 @@ pub(crate) fn is_undecided(directory: &Path) -> Result<bool, DataDirError> {
     let is_stored = matches!(stored_origin(directory)?, Some(Origin::Undecided { .. }));
     // An earlier release may have run the node since the origin was written.
     Ok(is_stored && read(directory)?.is_none_or(|it| !it.knows_peers()))
+}
+
+/// Returns those of `peers` that the node in `directory` has never met.
+pub(crate) fn unmet(
+    directory: &Path,
+    mut peers: BTreeSet<NodeId>,
+) -> Result<BTreeSet<NodeId>, DataDirError> {
+    if let Some(identity) = read(directory)? {
+        peers.retain(|&peer| identity.marks_of(peer).is_empty());
+    }
+    Ok(peers)
 }
 
 /// Allows a node to start in `directory` again after its peers have identified the directory as an old copy.
