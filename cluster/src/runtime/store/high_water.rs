@@ -30,6 +30,11 @@ impl HighWater {
         self.unnoted.store(durable.get(), Ordering::Relaxed);
     }
 
+    pub(super) fn note_now(&self, durable: Sequence) {
+        self.raise(durable);
+        self.note();
+    }
+
     /// Writes the note if it has changed. A failure leaves an older note.
     pub(super) fn note(&self) {
         if let durable @ 1.. = self.unnoted.swap(0, Ordering::Relaxed) {

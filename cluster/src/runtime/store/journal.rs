@@ -94,6 +94,8 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         let options = Self::options().segment_bytes(segment as u64).spares_max(spares);
         let (journal, records) = Self::open_at(path, options, &node_files, &mut none)?;
         super::high_water::check(path, journal.base)?;
+        // The note may be missing, and an idle node never syncs.
+        journal.watch.iter().for_each(|it| it.high_water().note_now(journal.base));
         Ok((journal, records))
     }
 
@@ -280,10 +282,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Store<R> for Journal<R, F> {
         let Self { wal, watch, .. } = *self;
         let last = wal.last();
         wal.close().map_err(|error| StoreError::Failed { because: remedy::advised(&error) })?;
-        if let Some(high_water) = watch.as_ref().map(Watch::high_water) {
-            high_water.raise(last);
-            high_water.note();
-        }
+        watch.iter().for_each(|it| it.high_water().note_now(last));
         Ok(())
     }
 }
@@ -385,6 +384,24 @@ mod tests {
     fn open(directory: &SimDirectory) -> Opened<Log, String> {
         let options = Journal::<()>::options().segment_bytes(1 << 20).prepare_bytes(16 << 10);
         Log::open_in(directory.clone(), options)
+    }
+
+    #[cfg(feature = "net")]
+    #[test]
+    fn server_notes_the_end_of_a_journal_without_a_note() {
+        let directory = tempfile::tempdir().expect("a directory");
+        for name in [super::super::NODE_FILE, super::super::NODE_LOCK] {
+            std::fs::write(directory.path().join(name), "").expect("a file");
+        }
+        let path = directory.path().join("journal");
+        let open = || Journal::<String>::open_for_server(&path);
+        let (mut journal, _) = open().expect("a new journal opens");
+        journal.append("one".to_owned()).expect("append succeeds");
+        Box::new(journal).close().expect("the disk has no faults");
+        std::fs::remove_file(path.join(wal::LOCK_FILE)).expect("the lock file exists");
+        drop(open().expect("the journal is intact"));
+        std::fs::remove_file(path.join(wal::segment_name(1))).expect("the segment exists");
+        assert!(matches!(open(), Err(OpenError::Corrupt { .. })));
     }
 
     /// Writes three batches to a single page, ends the journal with `end`, erases the page and reopens the journal.
