@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::net::RosterChange::{Add, Forget, Move};
 use cluster::net::{Address, Builder, Reason, Remote, RosterError, Server};
-use cluster::{NodeId, Port, Role, Settings};
+use cluster::{NoAnswer, NodeId, Port, Role, Settings};
 
 use crate::net::{LONG, ask, doors, orders, remote, servers};
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
@@ -82,6 +82,23 @@ fn clients_follow_a_node_that_joins_moves_and_is_forgotten() {
     let _second = hosts.builder(2, 3).join(hosts.address(1)).start().unwrap();
     eventually("n2 is refused", || first.refused(Reason::Stranger) > 0);
     assert_eq!(first.nodes().len(), 1);
+}
+
+#[test]
+fn forgotten_node_takes_no_write_until_it_is_added_again() {
+    let hosts = Hosts::new();
+    let (first, second) = (hosts.start(1, 1), hosts.joiner(2, 2).start().unwrap());
+    assert_reaches(&second, &first);
+    let change = |change| first.port().unwrap().change_roster(&change, LONG).unwrap();
+    change(Forget(n(2)));
+    eventually("n2 rejects writes", || second.ask(Ask::Append(1), LONG).is_err());
+    assert!(second.ask(Ask::Count, LONG).is_ok());
+    for _ in 0..20 {
+        let outcome = ask(&*remote(&hosts.nodes[1..2]), 2, Ask::Ignore);
+        assert_eq!(outcome, Err(NoAnswer::Unreachable), "a new client must send nothing to n2");
+    }
+    change(Add(n(2), hosts.address(2)));
+    eventually("n2 takes writes", || second.ask(Ask::Append(1), LONG).is_ok());
 }
 
 #[test]

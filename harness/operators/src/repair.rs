@@ -28,6 +28,7 @@ const REMEDIES: &[&str] = &[
     "does not match the key",
     "enlarge the disk",
     "expected a distinct address for each node",
+    "expected a non-empty subset of the nodes",
     "expected each node in one datacentre",
     "expected each node once",
     "expected nodes of the cluster",

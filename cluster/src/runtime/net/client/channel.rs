@@ -32,7 +32,11 @@ pub(crate) struct Channel<N: NetNode> {
     disk: Option<Arc<Disk>>,
     /// Whether the node of the current connection sends its roster.
     sends_roster: AtomicBool,
-    on_roster: Box<dyn Fn(&Roster) + Send + Sync>,
+    /// A new connection whose roster has not arrived. That roster may remove this channel, and a request that had been
+    /// sent by then would have an unknown outcome.
+    greeted: Mutex<Option<Arc<Connection>>>,
+    /// Returns `false` if the roster has removed this channel.
+    on_roster: Box<dyn Fn(&Roster) -> bool + Send + Sync>,
     state: Mutex<State<N>>,
     net: Arc<NetContext>,
 }
@@ -58,11 +62,12 @@ impl<N: NetNode> Channel<N> {
         here: Option<NodeId>,
         disk: Option<Arc<Disk>>,
         net: &Arc<NetContext>,
-        on_roster: impl Fn(&Roster) + Send + Sync + 'static,
+        on_roster: impl Fn(&Roster) -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (sends_roster, on_roster) = (AtomicBool::new(false), Box::new(on_roster));
         let state = Mutex::new(State::First { queue: Vec::new(), is_bypassed: false });
-        Arc::new(Self { here, disk, sends_roster, on_roster, state, net: Arc::clone(net) })
+        let (greeted, net) = (Mutex::default(), Arc::clone(net));
+        Arc::new(Self { here, disk, sends_roster, greeted, on_roster, state, net })
     }
 
     /// Returns the reason why the node, which is listed at `address`, is unreachable.
@@ -141,6 +146,28 @@ impl<N: NetNode> Channel<N> {
         Some(told)
     }
 
+    /// Sends the queued and future requests on `connection`.
+    fn open(&self, connection: &Arc<Connection>) {
+        let mut refused = Vec::new();
+        {
+            let mut state = lock(&self.state);
+            let queue = match &mut *state {
+                State::First { queue, .. } => std::mem::take(queue),
+                State::Shut { .. } => Vec::new(),
+                State::Open { .. } => return,
+            };
+            let (mut under_way, mut asked) = (FxHashMap::default(), 0);
+            refused.extend(queue.into_iter().filter_map(|(request, reply)| {
+                send(connection, &mut under_way, &mut asked, request, reply)
+            }));
+            let (connection, gauges) = (Arc::clone(connection), FxHashMap::default());
+            *state = State::Open { connection, under_way, gauges, asked };
+        }
+        for (reply, because) in refused {
+            reply.complete(Err(because));
+        }
+    }
+
     /// Handles a farewell. The node will never process the pending requests, so they fail as unreachable.
     fn node_retired(&self) {
         let unanswered = {
@@ -201,23 +228,9 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
     }
 
     fn on_open(&self, connection: &Arc<Connection>) {
-        let mut refused = Vec::new();
-        {
-            let mut state = lock(&self.state);
-            let queue = match &mut *state {
-                State::First { queue, .. } => std::mem::take(queue),
-                State::Shut { .. } => Vec::new(),
-                State::Open { .. } => return,
-            };
-            let (mut under_way, mut asked) = (FxHashMap::default(), 0);
-            refused.extend(queue.into_iter().filter_map(|(request, reply)| {
-                send(connection, &mut under_way, &mut asked, request, reply)
-            }));
-            let (connection, gauges) = (Arc::clone(connection), FxHashMap::default());
-            *state = State::Open { connection, under_way, gauges, asked };
-        }
-        for (reply, because) in refused {
-            reply.complete(Err(because));
+        match self.sends_roster.load(Ordering::Relaxed) {
+            true => *lock(&self.greeted) = Some(Arc::clone(connection)),
+            false => self.open(connection),
         }
     }
 
@@ -225,7 +238,9 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
         match frame.kind {
             Kind::Response => {}
             Kind::Roster => {
-                (self.on_roster)(&frame::read(frame.body)?);
+                let is_listed = (self.on_roster)(&frame::read(frame.body)?);
+                let greeted = lock(&self.greeted).take();
+                greeted.iter().filter(|_| is_listed).for_each(|it| self.open(it));
                 return Ok(());
             }
             Kind::Farewell => {
@@ -269,6 +284,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
             ConnectionError::Refused(refused) => refused.reason.is_lasting(),
             ConnectionError::Io(_) => false,
         };
+        lock(&self.greeted).take();
         let shut = State::Shut { because: format!("at {at}: {broken}"), is_refusal };
         let before = std::mem::replace(&mut *lock(&self.state), shut);
         match before {

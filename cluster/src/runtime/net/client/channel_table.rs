@@ -58,7 +58,7 @@ impl<N: NetNode> ChannelTable<N> {
         Arc::new_cyclic(|table| {
             let channels = members
                 .iter()
-                .map(|_| Self::channel(table.clone(), here, disk.clone(), net))
+                .map(|id| Self::channel(table.clone(), id, here, disk.clone(), net))
                 .collect();
             let configured = if here.is_some() { Roster::default() } else { roster.clone() };
             let versions = Versions::new(Channels { roster, members, channels });
@@ -69,15 +69,17 @@ impl<N: NetNode> ChannelTable<N> {
 
     fn channel(
         table: Weak<Self>,
+        id: NodeId,
         here: Option<NodeId>,
         disk: Option<Arc<Disk>>,
         net: &Arc<NetContext>,
     ) -> Arc<Channel<N>> {
         Channel::new(here, disk, net, move |roster| {
             // A server's port follows only that server.
-            if let Some(table) = table.upgrade().filter(|_| here.is_none()) {
+            table.upgrade().filter(|_| here.is_none()).is_none_or(|table| {
                 table.learn(roster);
-            }
+                table.latest().get(id).is_some()
+            })
         })
     }
 
@@ -91,10 +93,13 @@ impl<N: NetNode> ChannelTable<N> {
             let roster =
                 Some(before.roster.clone().merged(roster)).filter(|it| *it != before.roster)?;
             let members = roster.members(self.here).ok()?;
-            let new =
-                || Self::channel(Arc::downgrade(self), self.here, self.disk.clone(), &self.net);
-            let channels =
-                members.iter().map(|id| before.get(id).cloned().unwrap_or_else(new)).collect();
+            let new = |id| {
+                Self::channel(Arc::downgrade(self), id, self.here, self.disk.clone(), &self.net)
+            };
+            let channels = members
+                .iter()
+                .map(|id| before.get(id).cloned().unwrap_or_else(|| new(id)))
+                .collect();
             Some(Channels { roster, members, channels })
         });
         self.has_learned.store(true, Ordering::Release);

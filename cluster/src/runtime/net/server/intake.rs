@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use super::request_metrics::RequestMetrics;
 use crate::runtime::threads::mailbox::{Mailbox, RequestIds};
 use crate::runtime::threads::workers::WorkerPool;
-use crate::{NoAnswer, Node, NodeId, Port, ReplyTo};
+use crate::{Access, NoAnswer, Node, NodeId, Port, ReplyTo};
 
 /// The node's index in its worker pool, which contains no other node.
 pub(crate) const PLACE: usize = 0;
@@ -17,6 +17,7 @@ pub(crate) const PLACE: usize = 0;
 pub(crate) struct RequestGate {
     ids: RequestIds,
     shut: AtomicBool,
+    is_forgotten: AtomicBool,
     open: AtomicUsize,
     #[cfg(feature = "process")]
     metrics: std::sync::OnceLock<Arc<RequestMetrics>>,
@@ -42,6 +43,16 @@ impl RequestGate {
 
     pub(crate) fn is_shut(&self) -> bool {
         self.shut.load(Ordering::SeqCst)
+    }
+
+    /// Rejects writes while the node is forgotten. No member would ever receive them.
+    pub(crate) fn set_forgotten(&self, is_forgotten: bool) {
+        self.is_forgotten.store(is_forgotten, Ordering::Relaxed);
+    }
+
+    fn rejects<N: Node>(&self, request: &N::Request) -> bool {
+        self.is_shut()
+            || self.is_forgotten.load(Ordering::Relaxed) && N::access(request) == Access::Write
     }
 
     /// Records all further requests in `metrics`. Does nothing if metrics are already installed.
@@ -80,24 +91,25 @@ impl<N: Node> RequestIntake<N> {
         Self { mailbox: self.mailbox.quiet(), gate: Arc::clone(&self.gate) }
     }
 
-    /// Passes `request` on to the node, unless the gate is shut.
+    /// Passes `request` on to the node, unless the gate rejects it.
     pub(crate) fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
         let reply = self.measured(reply);
-        if self.gate.is_shut() {
+        if self.gate.rejects::<N>(&request) {
             return reply.complete(Err(NoAnswer::Unreachable));
         }
         self.mailbox.submit(&self.gate.ids, request, reply);
     }
 
-    /// Passes several requests on, unless the gate is shut.
+    /// Like [`submit`](Self::submit), for several requests.
     fn submit_all(&self, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
         let measured = |(request, reply)| (request, self.measured(reply));
-        let requests: Vec<_> = requests.into_iter().map(measured).collect();
-        if self.gate.is_shut() {
-            let refuse = |(_, reply): (_, ReplyTo<_>)| reply.complete(Err(NoAnswer::Unreachable));
-            return requests.into_iter().for_each(refuse);
+        let mut requests: Vec<_> = requests.into_iter().map(measured).collect();
+        for (_, reply) in requests.extract_if(.., |(request, _)| self.gate.rejects::<N>(request)) {
+            reply.complete(Err(NoAnswer::Unreachable));
         }
-        self.mailbox.submit_all(&self.gate.ids, requests);
+        if !requests.is_empty() {
+            self.mailbox.submit_all(&self.gate.ids, requests);
+        }
     }
 
     fn measured(&self, reply: ReplyTo<N::Response>) -> ReplyTo<N::Response> {

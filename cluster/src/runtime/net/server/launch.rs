@@ -76,6 +76,11 @@ impl Launch {
             let tell = move |news| node.tell(news);
             PeerLink::new((here, id), Arc::clone(&checks), Arc::clone(&shared), tasks.clone(), tell)
         }));
+        let gate = Arc::clone(inbox.gate());
+        peers.subscribe(Box::new(move |roster| {
+            gate.set_forgotten(roster.is_forgotten(here));
+            true
+        }));
 
         let joined_in = setup.directory.as_deref().filter(|_| !setup.seeds.is_empty());
         let promotion = Promotion::new(here, joined_in);
