@@ -68,7 +68,7 @@ fn plans_with_rare_combinations_pass() {
     machines::World::pin(1);
     for (program, seeds) in [
         (Program::Bully, &[248, 988, 5021, 9834][..]),
-        (Program::Raft, &[254, 4172, 6477, 7127, 8211, 9787]),
+        (Program::Raft, &[254, 1450, 4172, 6477, 7127, 8211, 9787]),
         (Program::Dlock, &[455, 702, 934, 4805, 9340]),
         (Program::Quorum, &[2058, 2901, 3587, 3824, 3996, 5744, 5920, 6024, 6259, 9145]),
     ] {

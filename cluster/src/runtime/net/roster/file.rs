@@ -30,7 +30,7 @@ const LENGTH_MAX: u64 = 1 << 21;
 /// A roster, split into the server's configuration and the changes that override it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RosterFile {
-    /// Whether the server was started with [`join`](crate::net::Builder::join), and without its own list of peers.
+    /// Whether the server was ever started with [`join`](crate::net::Builder::join), and without its own list of peers.
     pub(crate) has_joined: bool,
     pub(crate) configured: Roster,
     pub(crate) changes: Roster,
@@ -82,13 +82,13 @@ impl RosterFile {
             }
         }
         let is_alone = given.nodes().all(|it| it.0 == here);
-        let has_joined = joins && (self.has_joined || is_alone);
+        let has_joined = self.has_joined || joins && is_alone;
         // With seeds or without peers, the list may be incomplete, and a node that has joined has no other record of the
         // founders. A stored entry stays unless a peer's address shows that its id was mistyped.
         let is_given = |address: &_| given.nodes().any(|it| it.0 != here && it.1 == *address);
-        let kept = Roster::configured(
-            self.configured.nodes().filter(|it| (joins || is_alone) && !is_given(&it.1)),
-        );
+        let keeps = joins || is_alone || has_joined;
+        let kept =
+            Roster::configured(self.configured.nodes().filter(|it| keeps && !is_given(&it.1)));
         Self { has_joined, configured: given.merged(&kept), ..self }
     }
 
@@ -234,7 +234,7 @@ mod tests {
             let file = file.restarted(NodeId::new(here), given, joins);
             let address = file.roster().address(id).unwrap().to_string();
             let found = (&*address, file.edited.has_changes(), file.has_joined);
-            assert_eq!(found, (listed, is_tried, joins), "{before:?} on n{here}");
+            assert_eq!(found, (listed, is_tried, before == "joined"), "{before:?} on n{here}");
         }
     }
 
@@ -269,6 +269,15 @@ mod tests {
             [false, false, true].into_iter().fold(stored.clone(), restart).roster(),
             stored.roster()
         );
+    }
+
+    #[test]
+    fn node_that_has_joined_keeps_the_founders_that_a_list_omits() {
+        let file = |text: &str| format!("{text}\nnode 1 1 a:1").parse::<RosterFile>().unwrap();
+        let given = file("node 9 0 typo:1").configured;
+        let restart = |file: RosterFile| file.restarted(NodeId::new(1), given.clone(), false);
+        let restarted = restart(restart(file("joined\nnode 2 0 b:1")));
+        assert_eq!(restarted.roster(), file("node 2 0 b:1\nnode 9 0 typo:1").roster());
     }
 
     #[test]

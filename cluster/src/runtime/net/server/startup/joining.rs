@@ -97,8 +97,8 @@ impl Setup {
         Err(DataDirError::Foreign { path, found, expected }.into())
     }
 
-    /// Drops the nodes that only an earlier command line has listed, if this node has never met them. They stay if no
-    /// other node replies, or if one lists them.
+    /// Drops the nodes that only an earlier command line has listed, if this node has never met them. If `given` may be
+    /// incomplete, they stay unless other nodes reply, and none of those lists them.
     fn drop_leftovers(
         &self,
         protocol: &dyn Protocol,
@@ -114,11 +114,15 @@ impl Setup {
         if leftovers.is_empty() {
             return Ok(());
         }
-        let net = self.net(protocol.pattern(), Initiator::Client);
-        let peers = RosterClient::connect(&net, Some(self.here), &addresses, CROSS_CHECK_TIMEOUT);
-        let replies = peers.map_err(join_error)?.fetch_all();
-        leftovers
-            .retain(|&id| !replies.is_empty() && replies.values().all(|it| it.get(id).is_none()));
+        if !self.seeds.is_empty() || given.nodes().all(|it| it.0 == self.here) {
+            let net = self.net(protocol.pattern(), Initiator::Client);
+            let peers =
+                RosterClient::connect(&net, Some(self.here), &addresses, CROSS_CHECK_TIMEOUT);
+            let replies = peers.map_err(join_error)?.fetch_all();
+            leftovers.retain(|&id| {
+                !replies.is_empty() && replies.values().all(|it| it.get(id).is_none())
+            });
+        }
         file.configured =
             Roster::configured(file.configured.nodes().filter(|it| !leftovers.contains(&it.0)));
         Ok(())
