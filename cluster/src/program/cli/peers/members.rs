@@ -194,8 +194,7 @@ impl ClusterArgs {
     /// call before the node is unlisted. Another command or the node's own join may activate the node in between, so a
     /// second call follows, in which an unknown node is not an error. If that call fails, the node is listed again.
     ///
-    /// The leader may not know a node that only an outdated `--nodes` has listed. For such a node, only the second call
-    /// must succeed.
+    /// If the servers' `--nodes` disagree, the leader may not know the node. Only the calls with `false` must then succeed.
     ///
     /// # Errors
     /// Returns the error of `remove` or of [`change_roster`](Self::change_roster).
@@ -212,7 +211,12 @@ impl ClusterArgs {
         // A restore can create a voter that the roster has never had.
         let may_be_hidden = address.is_none() && !is_forgotten && has_unlisted(&remote, timeout);
         if !is_forgotten && let Err(error) = remove(node, true) {
-            stray = Some(remote.stray_at(node, timeout).ok_or(error)?);
+            let dispute = remote.dispute(node, timeout).ok_or(error)?;
+            if !dispute.is_stray {
+                // The node may be in use, so only the error for an unknown node is harmless.
+                remove(node, false)?;
+            }
+            stray = Some(dispute.address);
         }
         let changed = remote.change_roster(&change, self.timeout);
         let is_unknown =

@@ -183,17 +183,16 @@ impl<N: NetNode> Remote<N> {
         Ok(())
     }
 
-    /// Returns the address of `node` if it is a stray entry: one that is only in the configuration of some servers, and
-    /// that at least as many servers lack.
+    /// Returns the disagreement about `node`, if only the configurations of some servers list it.
     #[cfg(feature = "cli")]
-    pub(crate) fn stray_at(&self, node: NodeId, timeout: Duration) -> Option<Address> {
+    pub(crate) fn dispute(&self, node: NodeId, timeout: Duration) -> Option<Dispute> {
         let others = self.members().iter().filter(|&&id| id != node);
         let addresses = Vec::from_iter(others.flat_map(|&id| self.table.addresses(id)));
         let rosters = self.roster_client(&addresses, timeout).ok()?.fetch_all();
         let entries = Vec::from_iter(rosters.values().filter_map(|roster| roster.get(node)));
-        let is_stray =
-            2 * entries.len() <= rosters.len() && entries.iter().all(|it| it.version == 0);
-        entries.first().filter(|_| is_stray).map(|it| it.address.clone())
+        let address = entries.first()?.address.clone();
+        (entries.len() < rosters.len() && entries.iter().all(|it| it.version == 0))
+            .then(|| Dispute { address, is_stray: 2 * entries.len() <= rosters.len() })
     }
 
     /// Fails if a node of another cluster than `members` runs at `address`.
@@ -339,6 +338,14 @@ impl<N: NetNode> fmt::Debug for Remote<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Remote").field("members", &self.members()).finish_non_exhaustive()
     }
+}
+
+/// An entry that some servers have in their configurations, and that others lack.
+#[cfg(feature = "cli")]
+pub(crate) struct Dispute {
+    pub(crate) address: Address,
+    /// Whether at least half of the servers lack the entry.
+    pub(crate) is_stray: bool,
 }
 
 /// The node in this process, which a client reaches without a connection.

@@ -181,7 +181,7 @@ impl RosterClient {
                     ChangeReply::Done(roster) => return Ok(roster),
                     // One server's configuration may lack the node, so each other server gets a turn.
                     ChangeReply::Rejected(why)
-                        if why == change.unknown_node() && delays.get(&index) != Some(&why) =>
+                        if why == change.unknown_node() && !self.is_final(index, &why, &delays) =>
                     {
                         delays.insert(index, why)
                     }
@@ -197,6 +197,12 @@ impl RosterClient {
             while self.next_event(until).is_some() {}
         };
         Err(if is_doubtful { RosterError::Unknown(reason(&error).to_owned()) } else { error })
+    }
+
+    /// Returns `true` if the server `index` has given the reason `why` before, and no connected server has given another.
+    fn is_final(&self, index: usize, why: &str, delays: &BTreeMap<usize, String>) -> bool {
+        delays.contains_key(&index)
+            && delays.iter().all(|(&server, it)| it == why || self.connections[server].is_err())
     }
 
     fn request(&mut self, index: usize, change: &RosterChange) -> ChangeReply {

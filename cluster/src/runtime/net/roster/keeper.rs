@@ -73,6 +73,11 @@ impl Keeper {
         links: &[LinkState],
     ) -> Result<Roster, ChangeReply> {
         let (here, node) = (self.here, change.node());
+        let next = change.apply(&self.stored);
+        // Any other reply would keep the client waiting for this server.
+        if next.as_ref().is_err_and(|why| *why == change.unknown_node()) {
+            return next.map_err(ChangeReply::Rejected);
+        }
         if let Some(link) = links.iter().find(|it| it.peer != node && it.is_outdated) {
             let why = format!("{} runs an earlier release: upgrade every node first", link.peer);
             // A peer that is down may be restarting with this release.
@@ -88,7 +93,7 @@ impl Keeper {
                  start the stopped nodes, or forget them first; a missing spare can start empty, with all nodes listed"
             )));
         }
-        let next = change.apply(&self.stored).map_err(ChangeReply::Rejected)?;
+        let next = next.map_err(ChangeReply::Rejected)?;
         match next.address(here) {
             Some(_) => Ok(next),
             // Peers send no acknowledgements to a forgotten node.
@@ -173,6 +178,7 @@ mod tests {
             (Forget(n(3)), "oO o--", "Ok("),
             (Forget(n(3)), "-o -c", "NotYet"),
             (Forget(n(1)), "oo", "is leaving"),
+            (Forget(n(9)), "oo --", "Rejected(\"n9 is not a node"),
             (Move(n(3), at(9)), "o- -c oc--", "Ok("),
             (Move(n(3), at(9)), "-- -o -b c- -cc ooc-", "NotYet"),
         ] {
