@@ -3,14 +3,18 @@
 //! The file exists only once the roster has changed. It is text, with one item per line:
 //!
 //! ```text
-//! joined                        only if the entries with version 0 came from another node
-//! node 1 0 10.0.0.1:7001        id, version and address; version 0 is the configuration of the last start
+//! joined                        only if the node has ever started without its own list of peers
+//! node 1 0 10.0.0.1:7001        id, version and address
 //! node 4 2 db-4:7001
 //! forgotten 3 1 10.0.0.3:7001
 //! ```
+//! The entries with version 0 are the configuration of the last start. If that list may be incomplete, or if the node has
+//! joined, they also include earlier entries that the list omits.
+//!
 //! The file `lost` has the same format, and holds the entries with which a recovery has forgotten the lost nodes. Every
 //! start merges it into the roster, so the lost nodes stay forgotten even if an operator deletes the file `roster`.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::str::FromStr;
@@ -90,6 +94,39 @@ impl RosterFile {
         let kept =
             Roster::configured(self.configured.nodes().filter(|it| keeps && !is_given(&it.1)));
         Self { has_joined, configured: given.merged(&kept), ..self }
+    }
+
+    /// Removes the configured entries `ids`. Takes the ids that the rosters `others` have for their addresses instead,
+    /// because the typing error has displaced those entries.
+    pub(crate) fn drop_mistyped<'a>(
+        &mut self,
+        ids: &BTreeSet<NodeId>,
+        others: impl Iterator<Item = &'a Roster>,
+    ) {
+        let (dropped, kept): (Vec<_>, _) =
+            self.configured.nodes().partition(|it| ids.contains(&it.0));
+        self.configured = Roster::configured(kept);
+        let listed =
+            Vec::from_iter(others.flat_map(|it| it.nodes().filter(|node| it.version(node.0) == 0)));
+        for (_, address) in dropped {
+            let roster = self.roster();
+            let displaced = listed.iter().find(|it| it.1 == address && roster.get(it.0).is_none());
+            if roster.nodes().all(|it| it.1 != address) {
+                self.configured =
+                    Roster::configured(self.configured.nodes().chain(displaced.cloned()));
+            }
+        }
+    }
+
+    /// Lets the node also try the addresses in `other` that differ from the known ones.
+    pub(crate) fn also_try(&mut self, other: &Roster) {
+        let known = self.roster();
+        for (id, address) in other.nodes().filter(|it| known.address(it.0) != Some(&it.1)) {
+            if self.edited.get(id).is_none() {
+                let version = known.version(id);
+                self.edited.insert(id, Entry { version, is_forgotten: false, address });
+            }
+        }
     }
 
     /// Creates the state of a server that joins with the nodes `given`, and has fetched `roster`.
@@ -278,6 +315,15 @@ mod tests {
         let restart = |file: RosterFile| file.restarted(NodeId::new(1), given.clone(), false);
         let restarted = restart(restart(file("joined\nnode 2 0 b:1")));
         assert_eq!(restarted.roster(), file("node 2 0 b:1\nnode 9 0 typo:1").roster());
+    }
+
+    #[test]
+    fn mistyped_id_gives_way_to_the_founder_at_its_address() {
+        let file = |text: &str| format!("{text}\nnode 1 1 a:1").parse::<RosterFile>().unwrap();
+        let mut own = file("joined\nnode 7 0 b:1\nnode 8 0 typo:1\nnode 3 0 c:1");
+        let theirs = file("node 2 0 b:1\nnode 3 0 typo:1\nnode 4 0 d:1").roster();
+        own.drop_mistyped(&[7, 8].map(NodeId::new).into(), [&theirs, &theirs].into_iter());
+        assert_eq!(own.roster(), file("node 2 0 b:1\nnode 3 0 c:1").roster());
     }
 
     #[test]

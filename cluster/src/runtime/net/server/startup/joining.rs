@@ -1,6 +1,6 @@
 //! The steps of a server's start that load its roster, and compare it with the rosters of the members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::net::identity::disk;
 use crate::net::logging;
 use crate::net::roster::agreement;
 use crate::net::roster::change::RosterError;
-use crate::net::roster::entries::{Entry, Roster};
+use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
 use crate::net::server::hosted::Protocol;
 use crate::net::transport::context::NetContext;
@@ -51,8 +51,7 @@ impl Setup {
         };
         if stored.is_some() || !joins || (has_data && given.nodes().count() > 1) {
             let mut file = stored.unwrap_or_default().restarted(self.here, given.clone(), joins);
-            self.drop_leftovers(protocol, given, &mut file)?;
-            self.ask_new_seeds(protocol, &mut file).map_err(join_error)?;
+            self.correct_stored(protocol, given, &mut file)?;
             return Ok((file, None));
         }
         logging::joining(self.here, &self.seeds, JOIN_TIMEOUT);
@@ -97,63 +96,51 @@ impl Setup {
         Err(DataDirError::Foreign { path, found, expected }.into())
     }
 
-    /// Drops the nodes that only an earlier command line has listed, if this node has never met them. If `given` may be
-    /// incomplete, they stay unless other nodes reply, and none of those lists them.
-    fn drop_leftovers(
+    /// Corrects what earlier command lines have left in `file`. Asks other nodes only if `given` does not suffice.
+    fn correct_stored(
         &self,
         protocol: &dyn Protocol,
         given: &Roster,
         file: &mut RosterFile,
     ) -> Result<(), StartError> {
-        let Some(directory) = &self.directory else { return Ok(()) };
-        let roster = file.roster();
-        let (mut leftovers, addresses): (BTreeSet<_>, Vec<_>) =
-            roster.nodes().filter(|it| it.0 != self.here).unzip();
-        leftovers.retain(|&id| roster.version(id) == 0 && given.get(id).is_none());
-        let mut leftovers = disk::unmet(directory, leftovers)?;
-        if leftovers.is_empty() {
-            return Ok(());
-        }
-        if !self.seeds.is_empty() || given.nodes().all(|it| it.0 == self.here) {
-            let net = self.net(protocol.pattern(), Initiator::Client);
-            let peers =
-                RosterClient::connect(&net, Some(self.here), &addresses, CROSS_CHECK_TIMEOUT);
-            let replies = peers.map_err(join_error)?.fetch_all();
+        let known = file.roster();
+        let peers = || known.nodes().filter(|it| it.0 != self.here);
+        // These are the nodes that only an earlier command line has listed, and that this node has never met.
+        let leftovers = peers().map(|it| it.0).filter(|&id| known.version(id) == 0);
+        let leftovers = leftovers.filter(|&id| given.get(id).is_none()).collect();
+        let mut leftovers = match &self.directory {
+            Some(directory) => disk::unmet(directory, leftovers)?,
+            None => BTreeSet::new(),
+        };
+        let may_be_incomplete = !self.seeds.is_empty() || given.nodes().all(|it| it.0 == self.here);
+        let asks_peers = may_be_incomplete && !leftovers.is_empty();
+        let mut new_seeds = self.seeds.clone();
+        new_seeds.retain(|seed| known.entries().all(|it| it.1.address != *seed));
+        let asked = peers().filter(|_| asks_peers).map(|it| it.1).chain(new_seeds.clone());
+        let net = self.net(protocol.pattern(), Initiator::Client);
+        let replies = self.fetch_rosters(&net, &Vec::from_iter(asked)).map_err(join_error)?;
+        if asks_peers {
             leftovers.retain(|&id| {
                 !replies.is_empty() && replies.values().all(|it| it.get(id).is_none())
             });
         }
-        file.configured =
-            Roster::configured(file.configured.nodes().filter(|it| !leftovers.contains(&it.0)));
+        file.drop_mistyped(&leftovers, replies.values());
+        // The members' options may have been edited since this node joined, and such edits are not replicated.
+        new_seeds.iter().filter_map(|seed| replies.get(seed)).for_each(|it| file.also_try(it));
         Ok(())
     }
 
-    /// Lets a node that has joined earlier also try the addresses that an unknown seed lists. The members' options may
-    /// have been edited since, and such edits are not replicated.
-    fn ask_new_seeds(
+    /// Returns the roster of each node at `addresses` that replies in time.
+    fn fetch_rosters(
         &self,
-        protocol: &dyn Protocol,
-        file: &mut RosterFile,
-    ) -> Result<(), RosterError> {
-        let known = file.roster();
-        let mut seeds = self.seeds.clone();
-        seeds.retain(|seed| known.entries().all(|it| it.1.address != *seed));
-        if seeds.is_empty() {
-            return Ok(());
+        net: &Arc<NetContext>,
+        addresses: &[Address],
+    ) -> Result<BTreeMap<Address, Roster>, RosterError> {
+        if addresses.is_empty() {
+            return Ok(BTreeMap::new());
         }
-        let net = self.net(protocol.pattern(), Initiator::Client);
-        for roster in RosterClient::connect(&net, Some(self.here), &seeds, CROSS_CHECK_TIMEOUT)?
-            .fetch_all()
-            .values()
-        {
-            for (id, address) in roster.nodes().filter(|it| known.address(it.0) != Some(&it.1)) {
-                if file.edited.get(id).is_none() {
-                    let version = known.version(id);
-                    file.edited.insert(id, Entry { version, is_forgotten: false, address });
-                }
-            }
-        }
-        Ok(())
+        let client = RosterClient::connect(net, Some(self.here), addresses, CROSS_CHECK_TIMEOUT)?;
+        Ok(client.fetch_all().into_iter().map(|it| (addresses[it.0].clone(), it.1)).collect())
     }
 
     /// Compares the roster `first` with those of the seeds, of the nodes that it lists, and of the nodes that they list.
@@ -169,9 +156,7 @@ impl Setup {
             let new = Vec::from_iter(
                 peers.chain(self.seeds.clone()).filter(|it| tried.insert(it.clone())),
             );
-            let rosters =
-                RosterClient::connect(net, Some(self.here), &new, CROSS_CHECK_TIMEOUT)?.fetch_all();
-            replies.extend(rosters.into_iter().map(|(index, roster)| (new[index].clone(), roster)));
+            replies.extend(self.fetch_rosters(net, &new)?);
         }
         Ok(agreement::agreed(first, &replies))
     }
