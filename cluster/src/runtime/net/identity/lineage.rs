@@ -103,7 +103,11 @@ pub(crate) fn check_finished(directory: &Path) -> Result<(), DataDirError> {
 fn check_empty(directory: &Path) -> io::Result<()> {
     for (name, _) in fs::list(directory)? {
         if name != NODE_LOCK && !fs::is_clutter(&name) {
-            let problem = format!("it contains {name:?}, expected an empty directory");
+            let mut problem = format!("it contains {name:?}, expected an empty directory");
+            // A command that is killed after its last write has not printed the lineage.
+            if let Ok(Some(lineage)) = Lineage::read(directory) {
+                problem += &format!("; it has a node of the restore with `--lineage {lineage}`");
+            }
             return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, problem));
         }
     }
