@@ -55,6 +55,8 @@ pub enum Bug {
     KeepsLostNodes,
     /// Empty nodes found a cluster although a node with data refuses their settings.
     FoundsWithOtherSettings,
+    /// A node accepts writes after it has learned that it was forgotten.
+    WritesWhenForgotten,
 }
 
 #[cfg(feature = "mutants")]
@@ -84,6 +86,7 @@ impl Bug {
         Self::ConsultsOnlyFounders,
         Self::KeepsLostNodes,
         Self::FoundsWithOtherSettings,
+        Self::WritesWhenForgotten,
     ];
 }
 

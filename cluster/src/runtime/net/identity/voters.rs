@@ -3,6 +3,9 @@
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
 //! only itself needs no peer. The file `voters` therefore has the ids of the previous start, separated by spaces.
 //!
+//! A list with one id more or fewer is [provisional](Provisional) until a majority of its nodes has accepted it. Otherwise, a
+//! minority could get from any list to any other, one start at a time.
+//!
 //! Earlier releases did not write the file. A [sole voter](SoleVoter) without it therefore waits for former peers.
 
 use std::collections::BTreeSet;
@@ -67,15 +70,47 @@ impl KnownPeers<'_> {
             && changes.has_changes()
     }
 
-    /// Returns `true` if the voters may go from `previous` to `next`.
-    fn permits(&self, previous: &Members, next: &Members) -> bool {
-        let [omitted, added] = [(previous, next), (next, previous)]
-            .map(|(these, those)| Vec::from_iter(these.iter().filter(|&it| !those.contains(it))));
-        let omits_peer = omitted.iter().any(|&it| (self.has_met)(it));
-        let corrects_typing_error = !omits_peer && added.iter().all(|&it| (self.has_met)(it));
-        // The majorities of two such lists intersect. Two nodes that each drop the other one would both lead, however.
-        let is_adjacent = omitted.len() + added.len() == 1 && next.count() > 1;
-        self.is_new || corrects_typing_error || is_adjacent
+    /// Returns `true` if `next` replaces a list under which the node has never served.
+    fn corrects(&self, previous: &Members, next: &Members) -> bool {
+        self.is_new
+            || !difference(previous, next).any(self.has_met)
+                && difference(next, previous).all(self.has_met)
+    }
+}
+
+fn difference(these: &Members, those: &Members) -> impl Iterator<Item = NodeId> {
+    these.iter().filter(|&it| !those.contains(it))
+}
+
+/// Returns `true` if the majorities of the lists intersect. Two nodes that each drop the other one would both lead, however.
+fn is_adjacent(previous: &Members, next: &Members) -> bool {
+    difference(previous, next).chain(difference(next, previous)).count() == 1 && next.count() > 1
+}
+
+/// The step that remains before the voters of a start are recorded.
+#[derive(Debug)]
+pub(crate) enum Pending {
+    Sole(SoleVoter),
+    Provisional(Provisional),
+}
+
+/// Voters that differ from the recorded ones by one id.
+#[derive(Debug)]
+pub(crate) struct Provisional {
+    directory: PathBuf,
+    voters: Members,
+}
+
+impl Provisional {
+    /// Records the voters, and returns `true`, if a majority of them `has_accepted` this node's settings.
+    pub(crate) fn settle(
+        &self,
+        has_accepted: impl Fn(NodeId) -> bool,
+    ) -> Result<bool, DataDirError> {
+        if self.voters.iter().filter(|&it| has_accepted(it)).count() < self.voters.majority() {
+            return Ok(false);
+        }
+        store(&self.directory, &self.voters).map(|()| true)
     }
 }
 
@@ -98,7 +133,7 @@ impl SoleVoter {
     }
 }
 
-/// Records `voters` for the next start, or returns the check that must precede this.
+/// Records `voters` for the next start, or returns the step that must precede this.
 ///
 /// # Errors
 /// Fails without effect if they and the previous voters could each elect a leader.
@@ -106,7 +141,7 @@ pub(crate) fn replace(
     directory: &Path,
     voters: &Members,
     known: &KnownPeers<'_>,
-) -> Result<Option<SoleVoter>, DataDirError> {
+) -> Result<Option<Pending>, DataDirError> {
     let is_sole = voters.count() == 1 && !known.is_new;
     match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
         Some(Stored::Ids(previous))
@@ -114,15 +149,22 @@ pub(crate) fn replace(
         {
             Ok(None)
         }
-        Some(stored @ Stored::Ids(previous)) if !known.permits(previous, voters) => {
-            Err(refusal(directory, stored, voters))
+        Some(stored @ Stored::Ids(previous)) if !known.corrects(previous, voters) => {
+            if !is_adjacent(previous, voters) {
+                return Err(refusal(directory, stored, voters));
+            }
+            let (directory, voters) = (directory.to_owned(), voters.clone());
+            Ok(Some(Pending::Provisional(Provisional { directory, voters })))
         }
         Some(stored @ Stored::Several) if is_sole => Err(refusal(directory, stored, voters)),
         None if is_sole && known.lists_other_founders(voters) => {
             Err(refusal(directory, &Stored::Several, voters))
         }
         None if is_sole && !known.roster.changes.has_changes() => {
-            Ok(Some(SoleVoter { directory: directory.to_owned(), voters: voters.clone() }))
+            Ok(Some(Pending::Sole(SoleVoter {
+                directory: directory.to_owned(),
+                voters: voters.clone(),
+            })))
         }
         _ => store(directory, voters).map(|()| None),
     }
@@ -163,7 +205,7 @@ mod tests {
         ids: &str,
         met: &str,
         change: i32,
-    ) -> Result<Option<SoleVoter>, DataDirError> {
+    ) -> Result<Option<Pending>, DataDirError> {
         let mut roster = RosterFile::default();
         if change != 0 {
             roster.changes.change(
@@ -201,7 +243,7 @@ mod tests {
         ] {
             let directory = tempfile::tempdir().unwrap();
             let start = |ids| start(directory.path(), ids, met, change);
-            if let Some(sole) = start(previous).unwrap() {
+            if let Some(Pending::Sole(sole)) = start(previous).unwrap() {
                 sole.finish(&BTreeSet::new()).unwrap();
             }
             for _ in 0..2 {
@@ -219,10 +261,27 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let start = |ids| start(directory.path(), ids, "23", 0);
             assert!(start("1").unwrap().is_some());
-            let sole = start("1").unwrap().expect("an interrupted check is repeated");
+            let Some(Pending::Sole(sole)) = start("1").unwrap() else {
+                panic!("an interrupted check is repeated")
+            };
             assert_eq!(sole.finish(&callers).is_ok(), callers.is_empty());
             assert_eq!(start("1").ok().map(|it| it.is_none()), callers.is_empty().then_some(true));
             assert!(start("123").unwrap().is_none());
+        }
+    }
+
+    #[test]
+    fn list_shrinks_again_only_after_a_majority_has_accepted_it() {
+        for (accepting, is_recorded) in [("12", false), ("125", false), ("124", true)] {
+            let directory = tempfile::tempdir().unwrap();
+            let start = |ids| start(directory.path(), ids, "2345", 0);
+            start("12345").unwrap();
+            let Some(Pending::Provisional(list)) = start("1234").unwrap() else {
+                panic!("the list is recorded")
+            };
+            assert_eq!(list.settle(|id| members(accepting).contains(id)).unwrap(), is_recorded);
+            assert_eq!(start("123").is_ok(), is_recorded, "{accepting} accept");
+            assert!(start("12345").is_ok());
         }
     }
 

@@ -25,6 +25,7 @@ use super::unsent::Unsent;
 use crate::net::error::StartError;
 use crate::net::identity::admission::{Admission, Finding};
 use crate::net::identity::boot::Initiator;
+use crate::net::mutants::Bug;
 use crate::net::roster::keeper::Keeper;
 use crate::net::transport::connectors::Connectors;
 use crate::net::transport::reactor::PreparedLoop;
@@ -77,8 +78,9 @@ impl Launch {
             PeerLink::new((here, id), Arc::clone(&checks), Arc::clone(&shared), tasks.clone(), tell)
         }));
         let gate = Arc::clone(inbox.gate());
+        let is_checked = !setup.planted.is(Bug::WritesWhenForgotten);
         peers.subscribe(Box::new(move |roster| {
-            gate.set_forgotten(roster.is_forgotten(here));
+            gate.set_forgotten(roster.is_forgotten(here) && is_checked);
             true
         }));
 
@@ -124,7 +126,14 @@ impl Launch {
         let Self { state, answers, startup, event_loop, roster_tasks: (roster_tasks, tasks) } =
             self;
         let Startup {
-            setup, protocol, mut file, listener: (listener, addr), claim, recovery, ..
+            setup,
+            protocol,
+            mut file,
+            listener: (listener, addr),
+            claim,
+            provisional_voters,
+            recovery,
+            ..
         } = startup;
         let Claim { boot_id, directory, .. } = claim;
         let (here, (data_dir, disk)) = (setup.here, directory.unzip());
@@ -165,7 +174,9 @@ impl Launch {
             version: 0,
             workers: Arc::clone(&workers),
         };
-        let ticker = disk.map(|disk| Ticker::start(here, disk, Arc::clone(&state))).transpose()?;
+        let ticker = disk
+            .map(|disk| Ticker::start(disk, provisional_voters, Arc::clone(&state)))
+            .transpose()?;
         let reactor = event_loop.start(&format!("net {here}"), Box::new(handler))?;
         let own = Arc::clone(&workers);
         let host = spawn_thread(&format!("node {here}"), Box::new(move || own.run()))?;

@@ -75,6 +75,7 @@ pub(crate) struct Startup {
     /// Whether the node is configured to found a cluster that exists already.
     pub(crate) is_late: bool,
     pub(crate) caller_checks: Vec<CallerCheck>,
+    pub(crate) provisional_voters: Option<voters::Provisional>,
     pub(crate) recovery: Option<Arc<Recovery>>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
@@ -176,7 +177,7 @@ impl Setup {
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
-        let mut caller_checks = Vec::<CallerCheck>::new();
+        let (mut caller_checks, mut provisional_voters) = (Vec::<CallerCheck>::new(), None);
         if let Some((data_dir, disk)) = &claim.directory
             && let Some(configured) = protocol.configured_voters(&members)
             && !self.planted.is(Bug::TrustsShortLists)
@@ -186,8 +187,12 @@ impl Setup {
                 roster: &file,
                 has_met: &|id| id == self.here || !disk.marks_of(id).is_empty(),
             };
-            if let Some(sole) = voters::replace(data_dir.path(), &configured, &known)? {
-                caller_checks.push(Box::new(|callers| Ok(sole.finish(callers)?)));
+            match voters::replace(data_dir.path(), &configured, &known)? {
+                Some(voters::Pending::Sole(sole)) => {
+                    caller_checks.push(Box::new(|callers| Ok(sole.finish(callers)?)));
+                }
+                Some(voters::Pending::Provisional(list)) => provisional_voters = Some(list),
+                None => {}
             }
         }
         directory.map(|directory| file.write(directory)).transpose()?;
@@ -222,6 +227,7 @@ impl Setup {
             claim,
             is_late,
             caller_checks,
+            provisional_voters,
             recovery,
             declared,
         })

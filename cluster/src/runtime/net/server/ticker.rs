@@ -1,5 +1,5 @@
 //! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks and its lineage. It
-//! also drives a pending [`Recovery`].
+//! also drives a pending [`Recovery`], and records [`Provisional`] voters.
 
 use std::io;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use platform::thread::JoinHandle;
 
 use super::recovery::Recovery;
 use super::state::ServerState;
-use crate::NodeId;
 use crate::net::identity::data_dir::DataDirError;
 use crate::net::identity::disk::Disk;
+use crate::net::identity::voters::Provisional;
 use crate::net::logging;
 use crate::runtime::spawn_thread;
 
@@ -28,16 +28,17 @@ pub(crate) struct Ticker {
 
 impl Ticker {
     pub(crate) fn start(
-        node: NodeId,
         disk: Arc<Disk>,
+        mut voters: Option<Provisional>,
         server: Arc<ServerState>,
     ) -> io::Result<Self> {
+        let node = server.here;
         let (recoveries, received) = crossbeam_channel::bounded::<Arc<Recovery>>(1);
         let run = move || {
             let (mut has_failed, mut recovery) = (false, None);
             loop {
                 let event = platform::sync::receive(&received, INTERVAL);
-                let saved = tick(&disk, &server);
+                let saved = tick(&disk, &server).and_then(|()| settle(&mut voters, &server));
                 if let Some(error) = saved.as_ref().err().filter(|_| !has_failed) {
                     logging::identity_unsaved(node, error);
                 }
@@ -62,6 +63,14 @@ impl Ticker {
         drop(self.recoveries);
         self.thread
     }
+}
+
+fn settle(voters: &mut Option<Provisional>, server: &ServerState) -> Result<(), DataDirError> {
+    let has_accepted = |id| id == server.here || server.peers().any(|it| it == id);
+    if voters.as_ref().map_or(Ok(false), |it| it.settle(has_accepted))? {
+        *voters = None;
+    }
+    Ok(())
 }
 
 fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
