@@ -255,8 +255,9 @@ fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
 
 /// Prints a run, after shrinking it if it has failed. Returns `true` if it has failed.
 fn replay(args: &Args, program: Subject, seed: u64, mut report: Report) -> anyhow::Result<bool> {
-    if let Some(plan) = args.plan(program, seed).filter(|_| report.failure.is_some()) {
-        (_, report) = operators::shrink(plan, report);
+    if let Some(mut plan) = args.plan(program, seed).filter(|_| report.failure.is_some()) {
+        (plan, report) = operators::shrink(plan, report);
+        say!("plan: {}", serde_json::to_string(&plan)?)?;
     }
     let mut lines = report.transcript;
     lines.extend(report.log.into_iter().filter(|_| args.logs));

@@ -24,6 +24,7 @@ pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> R
         Procedure::Replace => machines::replace(operator),
         Procedure::Add => machines::add(operator),
         Procedure::Remove => machines::remove(operator),
+        Procedure::RemoveLost => machines::remove_lost(operator),
         Procedure::Swap => machines::swap(operator),
         Procedure::Readdress => machines::readdress(operator),
         Procedure::Rebalance => roles::rebalance(operator),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::process::ExitCode;
 
 use cluster::Rng;
+use serde::{Deserialize, Serialize};
 
 use crate::plan::Rarity;
 use crate::{datacentres, tables};
@@ -11,7 +12,7 @@ use crate::{datacentres, tables};
 pub(crate) const REDIS_PORT: u16 = 6379;
 
 /// A program under test.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the variants are the names of the programs")]
 pub enum Program {

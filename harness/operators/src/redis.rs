@@ -5,6 +5,7 @@
 mod connection;
 mod counter;
 mod model;
+mod stray;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use platform::thread::sleep;
 pub(crate) use self::connection::{Connection, Frame};
 pub(crate) use self::counter::{contend, count};
 use self::model::{Call, LIFETIME, Model, Support, refusal, status};
+pub(crate) use self::stray::write_through_stray;
 use crate::program::Program;
 use crate::site::{HostId, SECOND, Site, WITHOUT};
 

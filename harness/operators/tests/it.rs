@@ -66,16 +66,9 @@ fn runs_of_the_lock_client_are_reproducible() {
 #[test]
 fn plans_with_rare_combinations_pass() {
     machines::World::pin(1);
-    for (program, seeds) in [
-        (Program::Bully, &[248, 988, 5021, 9834][..]),
-        (Program::Raft, &[254, 1450, 4172, 6477, 7127, 8211, 9787]),
-        (Program::Dlock, &[455, 702, 934, 4805, 9340]),
-        (Program::Quorum, &[2058, 2901, 3587, 3824, 3996, 5744, 5920, 6024, 6259, 9145]),
-    ] {
-        for &seed in seeds {
-            let failure = run(&Plan::draw(program, seed)).failure;
-            assert!(failure.is_none(), "{program} seed {seed}: {failure:?}");
-        }
+    for line in include_str!("plans.jsonl").lines() {
+        let failure = run(&serde_json::from_str(line).expect("a plan")).failure;
+        assert!(failure.is_none(), "{line}: {failure:?}");
     }
 }
 
@@ -213,4 +206,9 @@ fn operator_finds_lost_nodes_that_serve_after_they_reach_a_survivor() {
 #[test]
 fn operator_finds_replacements_that_found_a_cluster_with_other_settings() {
     hunt(Program::Bully, Bug::FoundsWithOtherSettings, "Replace+EditList");
+}
+
+#[test]
+fn operator_finds_a_forgotten_node_that_takes_writes() {
+    hunt(Program::Quorum, Bug::WritesWhenForgotten, "RemoveLost+SwitchOn");
 }

@@ -4,11 +4,11 @@ use machines::Tree;
 use platform::thread::sleep;
 
 use crate::failure::Failure;
-use crate::health;
 use crate::operator::{Operator, has_peers};
 use crate::plan::Procedure;
 use crate::settings::with_other_setting;
 use crate::site::{DATA, HostId, SECOND, Site, WITHOUT};
+use crate::{health, redis};
 
 /// Starts machines that are no longer members after `procedure`, as if their power had returned. They have their old
 /// directories, empty ones, or first the one and then the other.
@@ -42,9 +42,12 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
         let strays = start_all(operator, &retired, wipes);
         sleep(operator.rng.span(SECOND..=6 * SECOND));
         // The libraries' clients would learn the roster from a member, but a Redis client or a load balancer would not.
-        if let Some(host) = strays.into_iter().find(|&host| site.is_ready(host)) {
-            let detail = format!("the former member on db-{host} is ready");
-            return Err(Failure::new("a second cluster serves", detail));
+        for host in strays {
+            if site.is_ready(host) {
+                let detail = format!("the former member on db-{host} is ready");
+                return Err(Failure::new("a second cluster serves", detail));
+            }
+            redis::write_through_stray(&site, host, &mut operator.rng.clone())?;
         }
         if procedure == Procedure::Replace {
             health::check_steady(&site)

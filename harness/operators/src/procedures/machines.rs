@@ -283,6 +283,24 @@ pub(super) fn remove(operator: &mut Operator) -> Result<(), Stalled> {
     remove_machine(operator, member)
 }
 
+/// "Remove a machine", after it has failed. It knows nothing of its removal if it returns.
+pub(super) fn remove_lost(operator: &mut Operator) -> Result<(), Stalled> {
+    let (site, (id, host)) = (operator.site.clone(), pick_member(operator));
+    for _ in 0..2 {
+        if !site.can_spare(id) {
+            add(operator)?;
+        }
+    }
+    if !site.can_spare(id) {
+        return Ok(());
+    }
+    lose(&site, host, operator.coin());
+    site.state().members.remove(&id);
+    sleep(ALERT);
+    change_layout(operator)?;
+    operator.command(0, &format!("members forget {id}")).map(drop)
+}
+
 pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
     let mut old = Vec::from_iter(operator.site.members());
     operator.rng.shuffle(&mut old);
