@@ -118,7 +118,10 @@ impl LocalReplica {
         let version = entry.version;
         let ack = Message::HintStored { key: key.clone(), version };
         // The version of a key with siblings does not identify a writer, so the fence does not apply.
-        if !key.has_siblings() && self.is_fenced(env, version.writer(), version.op(), &key) {
+        if !key.has_siblings()
+            && (self.is_fenced(env, version.writer(), version.op(), &key)
+                || self.may_be_outlived(&key, version))
+        {
             return env.post(from, ack);
         }
         if key.is_cell() {

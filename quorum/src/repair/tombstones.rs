@@ -22,6 +22,10 @@
 //! has two rounds: the first waits for the old operations to finish, and the second waits for all operations whose ids
 //! were assigned before the first round ended.
 //!
+//! A collection does not wait for a node that has left the member list, but that node may return with its hints. For a key
+//! that has no entry, a replica therefore discards such a node's hints unless their counter exceeds those of all collected
+//! tombstones. Anti-entropy delivers the values that were not deleted.
+//!
 //! A node that has lost its disk receives the fences during its rebuild. Until then, a delayed message could undo the
 //! deletion on that node, but only if the message is older than the deletion, the collection and the node's restart.
 //! Such a node has also lost its incarnation counter. Its peers report the last incarnation they have seen, and the

@@ -60,9 +60,18 @@ impl LocalReplica {
         }
         env.counts.collected += tombstones.len() as u64;
         let keys: Vec<Key> = tombstones.into_iter().map(|(key, _)| key).collect();
+        self.collected.note_absent(&collected);
         self.collected.merge(&collected);
         let persisted = env.write(self.collected.record(keys.clone()));
         keys.iter().for_each(|key| self.storage.remove(key, persisted));
+    }
+
+    /// Returns `true` if a hint for `key` may be older than a tombstone whose collection did not wait for its writer.
+    pub(super) fn may_be_outlived(&self, key: &Key, version: Version) -> bool {
+        version.counter() <= self.collected.counter
+            && self.collected.has_missed(version.writer())
+            && !key.is_cell()
+            && self.storage.find(key).is_none()
     }
 
     /// Returns `true` if operation `op` of `from` must not write `key`, because the operation may be older than a

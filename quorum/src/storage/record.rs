@@ -103,6 +103,24 @@ impl Collected {
         Record::Collected { keys, collected: self.clone() }
     }
 
+    /// Marks the coordinators for which `collection` has not waited, by raising their fences to operation 0 of their next
+    /// incarnation. No operation has that number, and the next collection that waits for them raises the fence again.
+    pub(crate) fn note_absent(&mut self, collection: &Self) {
+        for (node, fence) in &mut self.fences {
+            if !collection.fences.contains_key(node)
+                && fence.count > 0
+                && let Some(incarnation) = fence.incarnation.next()
+            {
+                *fence = OpId { incarnation, count: 0 };
+            }
+        }
+    }
+
+    /// Returns `true` if the last collection did not wait for `node`.
+    pub(crate) fn has_missed(&self, node: NodeId) -> bool {
+        !self.fences.is_empty() && self.fences.get(&node).is_none_or(|fence| fence.count == 0)
+    }
+
     /// Raises the counter and each fence to at least its value in `other`. Returns `true` if anything changed.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let before = self.clone();
