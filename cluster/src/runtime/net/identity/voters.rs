@@ -3,8 +3,8 @@
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
 //! only itself needs no peer. The file `voters` therefore has the ids of the previous start, separated by spaces.
 //!
-//! A list with one id more or fewer is [provisional](Provisional) until a majority of its nodes has accepted it. Otherwise, a
-//! minority could get from any list to any other, one start at a time.
+//! The new list of a node with data is [provisional](Provisional) until a majority of its nodes has accepted it. Otherwise, a
+//! minority could get from any list to any other, one id at a time.
 //!
 //! Earlier releases did not write the file. A [sole voter](SoleVoter) without it therefore waits for former peers.
 
@@ -70,11 +70,11 @@ impl KnownPeers<'_> {
             && changes.has_changes()
     }
 
-    /// Returns `true` if `next` replaces a list under which the node has never served.
+    /// Returns `true` if `next` omits only ids that the node has never met, and has at most as many known peers instead.
     fn corrects(&self, previous: &Members, next: &Members) -> bool {
-        self.is_new
-            || !difference(previous, next).any(self.has_met)
-                && difference(next, previous).all(self.has_met)
+        next.count() <= previous.count()
+            && !difference(previous, next).any(self.has_met)
+            && difference(next, previous).all(self.has_met)
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) enum Pending {
     Provisional(Provisional),
 }
 
-/// Voters that differ from the recorded ones by one id.
+/// Voters that the other nodes may yet refuse.
 #[derive(Debug)]
 pub(crate) struct Provisional {
     directory: PathBuf,
@@ -142,19 +142,18 @@ pub(crate) fn replace(
     voters: &Members,
     known: &KnownPeers<'_>,
 ) -> Result<Option<Pending>, DataDirError> {
-    let is_sole = voters.count() == 1 && !known.is_new;
+    let is_sole = voters.count() == 1;
     match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
         Some(Stored::Ids(previous))
             if previous == voters || known.has_changed(previous, voters) =>
         {
             Ok(None)
         }
-        Some(stored @ Stored::Ids(previous)) if !known.corrects(previous, voters) => {
-            if !is_adjacent(previous, voters) {
-                return Err(refusal(directory, stored, voters));
-            }
-            let (directory, voters) = (directory.to_owned(), voters.clone());
-            Ok(Some(Pending::Provisional(Provisional { directory, voters })))
+        _ if known.is_new => store(directory, voters).map(|()| None),
+        Some(stored @ Stored::Ids(previous))
+            if !known.corrects(previous, voters) && !is_adjacent(previous, voters) =>
+        {
+            Err(refusal(directory, stored, voters))
         }
         Some(stored @ Stored::Several) if is_sole => Err(refusal(directory, stored, voters)),
         None if is_sole && known.lists_other_founders(voters) => {
@@ -166,7 +165,10 @@ pub(crate) fn replace(
                 voters: voters.clone(),
             })))
         }
-        _ => store(directory, voters).map(|()| None),
+        _ => {
+            let (directory, voters) = (directory.to_owned(), voters.clone());
+            Ok(Some(Pending::Provisional(Provisional { directory, voters })))
+        }
     }
 }
 
@@ -231,6 +233,8 @@ mod tests {
             ("12", "1", "2", 0, false),
             ("12345", "123", "2345", 0, false),
             ("123", "12345", "23", 0, false),
+            ("123", "12345", "2345", 0, false),
+            ("127", "12345", "2345", 0, false),
             ("123", "124", "23", 0, false),
             ("1", "123", "", 0, false),
             ("123", "12", "23", 0, true),
@@ -243,9 +247,7 @@ mod tests {
         ] {
             let directory = tempfile::tempdir().unwrap();
             let start = |ids| start(directory.path(), ids, met, change);
-            if let Some(Pending::Sole(sole)) = start(previous).unwrap() {
-                sole.finish(&BTreeSet::new()).unwrap();
-            }
+            store(directory.path(), &members(previous)).unwrap();
             for _ in 0..2 {
                 assert_eq!(start(next).is_ok(), is_accepted, "from {previous} to {next}");
             }
@@ -266,7 +268,7 @@ mod tests {
             };
             assert_eq!(sole.finish(&callers).is_ok(), callers.is_empty());
             assert_eq!(start("1").ok().map(|it| it.is_none()), callers.is_empty().then_some(true));
-            assert!(start("123").unwrap().is_none());
+            assert_eq!(start("123").is_ok(), !callers.is_empty());
         }
     }
 
@@ -275,13 +277,22 @@ mod tests {
         for (accepting, is_recorded) in [("12", false), ("125", false), ("124", true)] {
             let directory = tempfile::tempdir().unwrap();
             let start = |ids| start(directory.path(), ids, "2345", 0);
-            start("12345").unwrap();
+            store(directory.path(), &members("12345")).unwrap();
             let Some(Pending::Provisional(list)) = start("1234").unwrap() else {
                 panic!("the list is recorded")
             };
             assert_eq!(list.settle(|id| members(accepting).contains(id)).unwrap(), is_recorded);
             assert_eq!(start("123").is_ok(), is_recorded, "{accepting} accept");
             assert!(start("12345").is_ok());
+        }
+    }
+
+    #[test]
+    fn short_list_in_the_first_start_after_an_upgrade_can_be_corrected() {
+        let directory = tempfile::tempdir().unwrap();
+        for ids in ["123", "12345"] {
+            let pending = start(directory.path(), ids, "2345", 0).unwrap();
+            assert!(matches!(pending, Some(Pending::Provisional(_))), "{ids}");
         }
     }
 
