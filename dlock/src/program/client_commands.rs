@@ -92,14 +92,15 @@ impl Member {
         Ok(())
     }
 
-    /// Removes the node if it has become a voter while it was being unlisted.
+    /// Like [`remove`](Self::remove), but succeeds if the leader does not know the node.
     fn remove_unlisted(&self) -> anyhow::Result<()> {
         let (remote, timeout) = (self.cluster.connect::<LockNode>()?, self.cluster.timeout);
         let caller = Caller::over(Arc::clone(&remote) as Arc<dyn Port<LockNode>>);
         let attempt = || {
-            let gauges = remote.gauges(leader::find(&caller, timeout)?, timeout);
-            match gauges {
-                Some(gauges) if !has_unlisted(&gauges) => Ok(()),
+            let leader = leader::find(&caller, timeout)?;
+            let is_listed = |nodes: &[(NodeId, _)]| nodes.iter().any(|it| it.0 == self.node);
+            match remote.nodes_of(leader, timeout).zip(remote.gauges(leader, timeout)) {
+                Some((nodes, gauges)) if !is_listed(&nodes) && !has_unlisted(&gauges) => Ok(()),
                 _ => self.commit(Request::Remove { node: self.node }),
             }
         };

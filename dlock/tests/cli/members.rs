@@ -6,7 +6,7 @@ use testkit::{Ports, Process, ProcessExt, Signal, eventually};
 
 use crate::{DLOCK, run};
 
-/// A cluster of up to three nodes in temporary directories.
+/// A cluster of up to four nodes in temporary directories.
 struct Service {
     directory: tempfile::TempDir,
     ports: Ports,
@@ -19,7 +19,7 @@ struct Service {
 impl Service {
     fn new(count: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        Self { directory, ports: Ports::reserve(3).expect("free ports"), count, by_url: false }
+        Self { directory, ports: Ports::reserve(4).expect("free ports"), count, by_url: false }
     }
 
     fn nodes(&self) -> String {
@@ -168,4 +168,24 @@ fn status_warns_of_a_member_without_an_address() {
     service.count = 2;
     let _nodes = [1, 2].map(|id| service.start(id));
     assert!(warnings(&service).contains("a member has no address"));
+}
+
+#[test]
+fn voter_that_the_majority_needs_is_not_forgotten_if_a_spare_omits_it() {
+    let service = Service::new(4);
+    let [first, _second, _third, spare] = [1, 2, 3, 4].map(|id| service.start(id));
+    eventually("a node does not count", || {
+        (service.says("status", &[]).matches("yes").count() == 4).then_some(())
+    });
+    service.says("remove", &["4"]);
+    drop((first, spare));
+    let all = service.nodes();
+    let short = Vec::from_iter(all.split(',').filter(|it| !it.starts_with("3="))).join(",");
+    let _spare = run(4, &short, &service.directory.path().join("4"));
+    eventually("the spare does not start", || {
+        (service.says("status", &[]).matches("no node took").count() == 1).then_some(())
+    });
+    let mut forget = service.command("members", &["forget", "3", "--timeout", "2s"]);
+    assert!(!forget.output().expect("it starts").status.success());
+    service.token();
 }

@@ -194,7 +194,7 @@ impl ClusterArgs {
     /// call before the node is unlisted. Another command or the node's own join may activate the node in between, so a
     /// second call follows, in which an unknown node is not an error. If that call fails, the node is listed again.
     ///
-    /// If the servers' `--nodes` disagree, the leader may not know the node. Only the calls with `false` must then succeed.
+    /// If the servers' `--nodes` disagree, the leader may not know the node. The first call is then repeated with `false`.
     ///
     /// # Errors
     /// Returns the error of `remove` or of [`change_roster`](Self::change_roster).
@@ -211,12 +211,9 @@ impl ClusterArgs {
         // A restore can create a voter that the roster has never had.
         let may_be_hidden = address.is_none() && !is_forgotten && has_unlisted(&remote, timeout);
         if !is_forgotten && let Err(error) = remove(node, true) {
-            let dispute = remote.dispute(node, timeout).ok_or(error)?;
-            if !dispute.is_stray {
-                // The node may be in use, so only the error for an unknown node is harmless.
-                remove(node, false)?;
-            }
-            stray = Some(dispute.address);
+            stray = Some(remote.disputed_at(node, timeout).ok_or(error)?);
+            // The node may be in use, so only the error for an unknown node is harmless.
+            remove(node, false)?;
         }
         let changed = remote.change_roster(&change, self.timeout);
         let is_unknown =

@@ -183,16 +183,23 @@ impl<N: NetNode> Remote<N> {
         Ok(())
     }
 
-    /// Returns the disagreement about `node`, if only the configurations of some servers list it.
+    /// Returns the nodes that the server `node` lists, or `None` if it does not reply within `patience`. Unlike
+    /// [`nodes`](Self::nodes), the result does not include what the client was given or has learned from other servers.
+    pub fn nodes_of(&self, node: NodeId, patience: Duration) -> Option<Vec<(NodeId, Address)>> {
+        let roster =
+            self.roster_client(&self.table.addresses(node), patience).ok()?.fetch().ok()?;
+        Some(roster.nodes().collect())
+    }
+
+    /// Returns the address of `node` if some servers have it in their configurations, and others lack it.
     #[cfg(feature = "cli")]
-    pub(crate) fn dispute(&self, node: NodeId, timeout: Duration) -> Option<Dispute> {
+    pub(crate) fn disputed_at(&self, node: NodeId, timeout: Duration) -> Option<Address> {
         let others = self.members().iter().filter(|&&id| id != node);
         let addresses = Vec::from_iter(others.flat_map(|&id| self.table.addresses(id)));
         let rosters = self.roster_client(&addresses, timeout).ok()?.fetch_all();
         let entries = Vec::from_iter(rosters.values().filter_map(|roster| roster.get(node)));
-        let address = entries.first()?.address.clone();
-        (entries.len() < rosters.len() && entries.iter().all(|it| it.version == 0))
-            .then(|| Dispute { address, is_stray: 2 * entries.len() <= rosters.len() })
+        let is_disputed = entries.len() < rosters.len() && entries.iter().all(|it| it.version == 0);
+        entries.first().filter(|_| is_disputed).map(|it| it.address.clone())
     }
 
     /// Fails if a node of another cluster than `members` runs at `address`.
@@ -338,14 +345,6 @@ impl<N: NetNode> fmt::Debug for Remote<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Remote").field("members", &self.members()).finish_non_exhaustive()
     }
-}
-
-/// An entry that some servers have in their configurations, and that others lack.
-#[cfg(feature = "cli")]
-pub(crate) struct Dispute {
-    pub(crate) address: Address,
-    /// Whether at least half of the servers lack the entry.
-    pub(crate) is_stray: bool,
 }
 
 /// The node in this process, which a client reaches without a connection.

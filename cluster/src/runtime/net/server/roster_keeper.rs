@@ -105,7 +105,9 @@ impl RosterKeeper {
         // Until such a cluster is founded, its list of nodes may determine the initial voters.
         let needs_founding = self.settings.compared(true).ne(self.settings.compared(false));
         let is_founded = standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica);
-        match matches!(change, RosterChange::Move(..)) || !needs_founding || is_founded {
+        // A voter that was forgotten by mistake may be needed to elect a leader.
+        let is_undo = self.keeper.stored().is_forgotten(change.node());
+        match matches!(change, RosterChange::Move(..)) || is_undo || !needs_founding || is_founded {
             true => Ok(()),
             false => Err(ChangeReply::NotYet(format!("{} knows no leader", self.server.here))),
         }
