@@ -39,30 +39,30 @@ impl Status {
         let client = Client::<Map>::over(remote).with_timeout(self.whom.timeout);
         // Query all nodes concurrently, so that an unresponsive node does not delay the others.
         let asked = nodes.into_iter().map(|(id, at)| (id, at, client.status(id)));
-        let asked: Vec<_> = asked.collect();
-        let listed = Vec::from_iter(asked.iter().map(|it| it.0));
-        let (mut health, mut unlisted) = (Vec::new(), None);
-        let row = |(id, at, call): (NodeId, Address, Call<raft::Status>)| {
+        let wait = |(id, at, call): (_, _, Call<raft::Status>)| {
+            (id, at, call.wait().map_err(anyhow::Error::from))
+        };
+        let replies = Vec::from_iter(Vec::from_iter(asked).into_iter().map(wait));
+        let leads = |status: &raft::Status| status.role == Role::Leader;
+        let health =
+            Vec::from_iter(replies.iter().map(|it| it.2.as_ref().map(leads).map_err(exit)));
+        let leaders = replies.iter().filter_map(|it| it.2.as_ref().ok()).filter(|it| leads(it));
+        let members = leaders.max_by_key(|it| it.term).map(|it| it.configuration.nodes());
+        let row = |(id, at, reply): &(NodeId, Address, anyhow::Result<raft::Status>)| {
             let mut row: [String; 7] = Default::default();
             row[0] = id.to_string();
             row[1] = at.to_string();
-            let status = call.wait().map_err(anyhow::Error::from);
-            health.push(status.as_ref().map(|it| it.role == Role::Leader).map_err(exit));
-            match status {
+            match reply {
                 Ok(status) => {
                     row[2] = format!("{:?}", status.role).to_lowercase();
                     row[3] = status.term.to_string();
                     row[4] = status.commit.to_string();
                     row[5] = status.applied.to_string();
                     row[6] = format!("{:?}", status.recognition).to_lowercase();
-                    if status.role == Role::Leader {
-                        unlisted = status
-                            .configuration
-                            .nodes()
-                            .into_iter()
-                            .find(|it| !listed.contains(it));
-                    }
-                    if status.configuration.contains(id) && !status.configuration.votes(id) {
+                    if members.as_ref().is_some_and(|it| !it.contains(id)) {
+                        row[6] = row[6].replace("voter", "spare");
+                    } else if status.configuration.contains(*id) && !status.configuration.votes(*id)
+                    {
                         row[6].push_str(", learner");
                     }
                     if status.kind == Kind::Witness {
@@ -73,7 +73,9 @@ impl Status {
             }
             row
         };
-        let rows: Vec<_> = asked.into_iter().map(row).collect();
+        let rows = Vec::from_iter(replies.iter().map(row));
+        let unlisted =
+            members.into_iter().flatten().find(|id| replies.iter().all(|it| it.0 != *id));
         let head = ["node", "address", "role", "term", "commit", "applied", "known as"];
         print(table(head, &rows))?;
         if let Some(node) = unlisted {
@@ -246,6 +248,9 @@ fn explain(change: &Change, error: &CallError) -> Option<String> {
         }
         (Change::Replace { old, new }, UnfitMember) => {
             format!("{old} must be a voter other than {new}")
+        }
+        (Change::Replace { old, new }, NoSuchMember) => {
+            format!("{old} and {new} must be nodes of the cluster (see `status`)")
         }
         (Change::Renew(node), UnfitMember) => format!("{node} is not a voter (use `members add`)"),
         (
