@@ -25,6 +25,9 @@ use crate::site::{SECOND, Site};
 /// The time for the longest check, which reads all keys.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The applications delete every second key once they have this many newer ones. The audit notices a key that returns.
+const RETENTION: usize = 16;
+
 /// The running applications. One keeps its connection, and one keeps connecting to any machine that runs a node. Others
 /// use the Redis port, if there is one, and the further keyspaces of `quorum`.
 pub(crate) struct Clients {
@@ -94,6 +97,10 @@ fn use_cluster(site: &Site, name: &str) -> ! {
                     break;
                 }
                 let _ = connection.read(site, &keys[rng.index(keys.len())]);
+                if site.program == Program::Quorum && keys.len().is_multiple_of(2) {
+                    let old = keys.len().checked_sub(RETENTION);
+                    let _ = old.map(|index| connection.delete(site, &keys[index]));
+                }
                 sleep(rng.span(Duration::ZERO..=SECOND * 2 / 3));
             }
         }

@@ -21,7 +21,15 @@ pub(crate) struct Ledger {
 
 struct Write {
     value: u64,
+    is_deletion: bool,
     acknowledged_at: Option<Duration>,
+}
+
+impl Write {
+    /// Returns the result of a read after this write.
+    fn result(&self) -> Option<u64> {
+        (!self.is_deletion).then_some(self.value)
+    }
 }
 
 /// The highest token that a client had received when a request began.
@@ -57,8 +65,16 @@ impl Ledger {
 
     /// Returns a new value to write to `key`.
     pub(crate) fn begin_write(&mut self, key: &str) -> u64 {
+        self.begin(key, false)
+    }
+
+    pub(crate) fn begin_deletion(&mut self, key: &str) {
+        self.begin(key, true);
+    }
+
+    fn begin(&mut self, key: &str, is_deletion: bool) -> u64 {
         self.last_value += 1;
-        let write = Write { value: self.last_value, acknowledged_at: None };
+        let write = Write { value: self.last_value, is_deletion, acknowledged_at: None };
         self.writes.entry(key.to_owned()).or_default().push(write);
         self.last_value
     }
@@ -73,14 +89,14 @@ impl Ledger {
     pub(crate) fn read(&mut self, key: &str, found: Option<u64>) {
         self.successes += 1;
         let writes = self.writes.get(key).map_or(&[][..], Vec::as_slice);
-        let last = writes.iter().rev().find_map(|it| Some((it.value, it.acknowledged_at?)));
+        let last = writes.iter().rev().find_map(|it| Some((it.result(), it.acknowledged_at?)));
         let is_pending =
-            writes.iter().any(|it| it.acknowledged_at.is_none() && Some(it.value) == found);
+            writes.iter().any(|it| it.acknowledged_at.is_none() && it.result() == found);
         match last {
-            _ if is_pending || found == last.map(|it| it.0) => {}
+            _ if is_pending || found == last.and_then(|it| it.0) => {}
             Some((value, at)) => {
                 let detail =
-                    format!("{key} reads as {found:?}, but {value} was acknowledged at {at:.1?}");
+                    format!("{key} reads as {found:?}, but {value:?} was acknowledged at {at:.1?}");
                 self.fail("an acknowledged write was lost", detail);
             }
             None => self.fail("a discarded write reappeared", format!("{key} reads as {found:?}")),
@@ -168,6 +184,22 @@ mod tests {
                 it.read("key", found);
             });
             assert_eq!(rule.is_none(), is_excused, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn deleted_value_may_be_read_only_until_the_acknowledgement() {
+        for (is_acknowledged, found) in
+            [(false, None), (false, Some(2)), (true, None), (true, Some(2))]
+        {
+            let rule = rule_after(|it| {
+                it.begin_deletion("key");
+                if is_acknowledged {
+                    it.acknowledge("key", 4 * SECOND);
+                }
+                it.read("key", found);
+            });
+            assert_eq!(rule.is_some(), is_acknowledged && found.is_some());
         }
     }
 

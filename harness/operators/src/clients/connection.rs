@@ -74,6 +74,16 @@ impl Connection {
         }
     }
 
+    /// Deletes `key` and records the result, if the program keeps tombstones.
+    pub(crate) fn delete(&self, site: &Site, key: &str) -> anyhow::Result<()> {
+        if let Self::Store(store) = self {
+            site.ledger().begin_deletion(key);
+            store.delete(store_key(key)).wait()?;
+            site.ledger().acknowledge(key, site.world.elapsed());
+        }
+        Ok(())
+    }
+
     /// Reads `key` and checks the result, if the program stores keys.
     pub(crate) fn read(&self, site: &Site, key: &str) -> anyhow::Result<()> {
         let parse = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().parse().unwrap_or(0);

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::operator::{Operator, has_peers};
 use crate::plan::Procedure;
 use crate::settings::with_other_setting;
-use crate::site::{DATA, HostId, SECOND, Site, WITHOUT};
+use crate::site::{DATA, HostId, Id, SECOND, Site, WITHOUT, option};
 use crate::{health, redis};
 
 /// Starts machines that are no longer members after `procedure`, as if their power had returned. They have their old
@@ -33,6 +33,8 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
     });
     let rounds = match operator.rng.below(4) {
         _ if retired.is_empty() => &[][..],
+        // A machine that was removed while it was down is most dangerous with its data.
+        1 | 2 if procedure == Procedure::RemoveLost => &[false],
         0 if may_ask => &[true],
         1 | 2 if may_ask => &[false, true],
         _ => &[false],
@@ -54,7 +56,22 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
                 .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
         }
     }
+    if rounds == [false] || rounds.len() == 2 && operator.coin() {
+        add_again(operator, retired[0]);
+    }
     Ok(())
+}
+
+/// Follows the advice in the log of a forgotten node, and makes it a member again. The repair completes the procedure.
+fn add_again(operator: &mut Operator, host: HostId) {
+    let site = operator.site.clone();
+    let id = site.host(host, |it| option(&it.right_line, "--id")?.parse().ok());
+    let is_free = |id: &Id| !site.members().contains_key(id);
+    if let Some(id) = id.filter(is_free).filter(|_| reaches_member(&site, host)) {
+        sleep(operator.rng.span(SECOND..=10 * SECOND));
+        site.state().members.insert(id, host);
+        site.run(0, &format!("members add {id}={}", site.address(host)));
+    }
 }
 
 /// Starts the nodes on `hosts`. Returns those that can learn that they must not serve.

@@ -294,8 +294,18 @@ pub(super) fn remove_lost(operator: &mut Operator) -> Result<(), Stalled> {
     if !site.can_spare(id) {
         return Ok(());
     }
+    // The machine may take writes with it that another node has yet to receive.
+    let (_, other) = pick_member(operator);
+    let lags = other != host && operator.rng.below(3) > 0;
+    if lags {
+        site.stop(other);
+        sleep(operator.rng.span(SECOND..=2 * ALERT));
+    }
     lose(&site, host, operator.coin());
     site.state().members.remove(&id);
+    if lags {
+        site.start(other, &site.host(other, |it| it.right_line.clone()));
+    }
     sleep(ALERT);
     change_layout(operator)?;
     operator.command(0, &format!("members forget {id}")).map(drop)
