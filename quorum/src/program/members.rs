@@ -1,12 +1,18 @@
 //! The `members` command, which changes the nodes that a layout can use.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use cluster::NodeId;
+use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, MemberCommand, MembersArgs, complain};
-use quorum::Replica;
 use quorum::admin::LayoutStatus;
+use quorum::{Replica, Status, Store};
 
 use crate::program::{client_commands, layout};
+
+/// The time that a leaving node has for reporting its hints.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
     let cluster = &args.cluster;
@@ -19,7 +25,24 @@ pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
         complain!("run `quorum layout` to move data to {node}");
         Ok(())
     };
-    args.execute::<Replica, _>(add, |node, _| check_unused(cluster, node))
+    args.execute::<Replica, _>(add, |node, is_listed| {
+        check_unused(cluster, node)?;
+        if is_listed { cluster.retry(|| check_delivered(cluster, node), |_| true) } else { Ok(()) }
+    })
+}
+
+/// Checks that `node` is not delivering hints, which may be the only copies of writes at the level `one`. A node that is
+/// down, or that has lost contact with a peer, might never finish.
+fn check_delivered(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
+    let remote = cluster.connect()?;
+    remote.nodes(cluster.timeout);
+    let store = Store::new(Caller::over(remote), STATUS_TIMEOUT.min(cluster.timeout));
+    let Ok(Status { hints, live, .. }) = store.status(node).wait() else { return Ok(()) };
+    anyhow::ensure!(
+        hints == 0 || live.iter().any(|(_, is_live)| !is_live),
+        "{node} is still delivering {hints} hints: run the command again, or with a longer `--timeout`; nothing was done"
+    );
+    Ok(())
 }
 
 /// Checks that no layout gives data to `node`.

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use quorum::cluster::NodeId;
+use quorum::{Key, Level, Request, Store};
 use testkit::metrics::get;
 use testkit::{Fleet, eventually, previous_release};
 
@@ -74,4 +76,36 @@ fn data_moves_to_new_machines_while_the_others_run() {
     fleet.stop(4);
     let forget = format!("members --nodes {} forget 3", fleet.address(5));
     fleet.until(new, &forget, 69, |said| said.contains("no majority"));
+}
+
+#[test]
+fn leaving_node_delivers_its_hints_before_it_is_forgotten() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(QUORUM));
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    fleet.run(new, "put --quorum 3 sky blue");
+    [1, 2].into_iter().for_each(|id| fleet.stop(id));
+    let through = |fleet: &Fleet, id| {
+        Store::connect_to("tests", &fleet.address(id).to_string()).expect("the node replies")
+    };
+    let (store, count) = (through(&fleet, 3), 4000);
+    for batch in Vec::from_iter(0..count).chunks(200) {
+        let put = |key: &usize| {
+            let request = Request::put(Key::latest(format!("key{key}")), "value");
+            store.ask_node(NodeId::new(3), request.at(Level::One))
+        };
+        Vec::from_iter(batch.iter().map(put))
+            .into_iter()
+            .for_each(|it| _ = it.wait().expect("stored"));
+    }
+    eventually("the writes do not become hints", || {
+        (store.status(NodeId::new(3)).wait().ok()?.hints >= 2 * count).then_some(())
+    });
+    [1, 2].into_iter().for_each(|id| fleet.start(new, id, ""));
+    fleet.start(new, 4, &fleet.join(4));
+    fleet.run(new, "layout 1,2,4");
+    fleet.run(new, "members forget 3");
+    fleet.stop(3);
+    let store = through(&fleet, 1);
+    let keys = store.status(NodeId::new(1)).wait().expect("n1 is up").keys;
+    assert!(keys > count, "n1 has {keys} keys");
 }
