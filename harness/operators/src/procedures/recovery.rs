@@ -205,10 +205,19 @@ pub(super) fn recover_needlessly(operator: &mut Operator) -> Result<(), Stalled>
     if old.len() < 3 {
         return add(operator);
     }
+    // With a stopped spare, the serving nodes are no majority of the listed ones.
+    let has_spare = old.len() == 3 && operator.rng.below(3) == 0;
+    if has_spare {
+        let (spare, there) = add_machine(operator)?;
+        let command = if site.program == Program::Raft { "members remove" } else { "remove" };
+        operator.command(0, &format!("{command} {spare}"))?;
+        site.stop(there);
+        all = site.member_ids();
+    }
     site.stop(host);
     sleep(ALERT);
-    let (added, replaces, knows_them) =
-        (operator.rng.index(old.len()), operator.coin(), operator.coin());
+    let added = if has_spare { 0 } else { operator.rng.index(old.len()) };
+    let (replaces, knows_them) = (operator.coin(), operator.coin());
     let mut others = old.into_iter().filter(|it| it.0 != id);
     let changed = (0..added).try_for_each(|_| {
         let (new, _) = add_machine(operator)?;

@@ -24,6 +24,8 @@ use crate::{LAST_INDEX, NodeId};
 const HOPS: usize = 3;
 /// The time that each of these steps waits for replies.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The name of the gauge with the number of voters.
+const VOTERS: &str = "voters";
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 10;
 
@@ -74,22 +76,31 @@ impl Rivals {
             let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
             Some(format!("an unknown address of {caller}"))
         };
-        let rival = self.first_with_log(&serving(&replies, &self.roster))?;
+        let rival = self.first_serving(&replies)?;
         let Some(rival) = rival.or_else(hidden) else { return Ok(replies) };
         // The refusal must last, or the service manager would start this node as soon as the rival restarts.
         data_dir::replace(&self.directory, RECOVERING_FILE, &rival)?;
         Err(self.refusal(&rival))
     }
 
-    /// Returns the first of `addresses` whose node does not report an empty log. Empty replacements do not serve.
-    fn first_with_log(&self, addresses: &[Address]) -> Result<Option<String>, StartError> {
-        if addresses.is_empty() {
+    /// Returns the address of the first lost node that [may serve](may_serve).
+    fn first_serving(
+        &self,
+        replies: &BTreeMap<Address, Roster>,
+    ) -> Result<Option<String>, StartError> {
+        let lost =
+            Vec::from_iter(replies.keys().filter(|it| !is_listed(&self.roster, it)).cloned());
+        if lost.is_empty() {
             return Ok(None);
         }
-        let gauges = self.connect(addresses)?.fetch_gauges();
-        let is_empty =
-            |index| gauges.get(&index).is_some_and(|it| it.contains(&(LAST_INDEX.to_owned(), 0)));
-        Ok((0..addresses.len()).find(|&it| !is_empty(it)).map(|it| addresses[it].to_string()))
+        let mut gauges = self.connect(&lost)?.fetch_gauges();
+        let mut lost = lost
+            .iter()
+            .enumerate()
+            .map(|(index, at)| (at, gauges.remove(&index).unwrap_or_default()));
+        Ok(lost
+            .find(|(at, gauges)| may_serve(&replies[at], gauges, replies))
+            .map(|it| it.0.to_string()))
     }
 
     fn connect(&self, addresses: &[Address]) -> Result<RosterClient, StartError> {
@@ -137,13 +148,18 @@ fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) ->
     entries.any(|it| replies.contains_key(&it.address) && !is_listed(own, &it.address))
 }
 
-/// Returns the nodes outside `own` for which a majority of their roster has replied. That majority may include survivors.
-fn serving(replies: &BTreeMap<Address, Roster>, own: &Roster) -> Vec<Address> {
-    let has_majority = |roster: &Roster| {
-        2 * roster.nodes().filter(|it| replies.contains_key(&it.1)).count() > roster.nodes().count()
-    };
-    let rivals = replies.iter().filter(|it| !is_listed(own, it.0) && has_majority(it.1));
-    rivals.map(|it| it.0.clone()).collect()
+/// Returns `true` if a node with `roster` and `gauges` has a log, and if enough of its nodes have replied for a majority
+/// of its voters. Those nodes may include survivors and spares.
+fn may_serve(
+    roster: &Roster,
+    gauges: &[(String, u64)],
+    replies: &BTreeMap<Address, Roster>,
+) -> bool {
+    let gauge = |name| gauges.iter().find(|it| it.0 == name).map(|it| it.1);
+    let listed = roster.nodes().count() as u64;
+    let voters = gauge(VOTERS).filter(|&it| it > 0).map_or(listed, |it| it.min(listed));
+    let running = roster.nodes().filter(|it| replies.contains_key(&it.1)).count() as u64;
+    gauge(LAST_INDEX) != Some(0) && 2 * running > voters
 }
 
 #[cfg(test)]
@@ -167,14 +183,26 @@ mod tests {
     }
 
     #[test]
-    fn lost_nodes_serve_only_with_a_majority_of_their_roster() {
-        for (up, nodes, serves) in [(1, 1, true), (1, 2, false), (2, 5, false), (3, 5, true)] {
+    fn lost_nodes_serve_only_with_a_log_and_a_majority_of_their_voters() {
+        for (up, nodes, voters, serves) in [
+            (1, 1, None, true),
+            (1, 2, None, false),
+            (2, 5, None, false),
+            (3, 5, None, true),
+            (2, 4, Some(3), true),
+            (2, 5, Some(4), false),
+            (2, 4, Some(0), false),
+        ] {
             let roster = Roster::configured((1..=nodes).map(|id| (NodeId::new(id), at(id))));
             let replies = (1..=up).map(|id| (at(id), roster.clone())).collect();
-            let survivors =
-                |first| Roster::configured((first..=up).map(|id| (NodeId::new(id), at(id))));
-            assert_eq!(!serving(&replies, &survivors(2)).is_empty(), serves, "{up} of {nodes}");
-            assert_eq!(serving(&replies, &survivors(1)), [], "no lost node runs");
+            let mut gauges = Vec::from_iter(voters.map(|it| (VOTERS.to_owned(), it)));
+            assert_eq!(
+                may_serve(&roster, &gauges, &replies),
+                serves,
+                "{up} of {nodes}, {voters:?}"
+            );
+            gauges.push((LAST_INDEX.to_owned(), 0));
+            assert!(!may_serve(&roster, &gauges, &replies), "the log is empty");
         }
     }
 }
