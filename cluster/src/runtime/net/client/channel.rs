@@ -84,6 +84,11 @@ impl<N: NetNode> Channel<N> {
         matches!(&*lock(&self.state), State::Shut { is_refusal: true, .. })
     }
 
+    /// Returns `true` during the first connection attempt.
+    pub(crate) fn is_connecting(&self) -> bool {
+        matches!(&*lock(&self.state), State::First { .. })
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         matches!(&*lock(&self.state), State::Open { .. })
     }

@@ -28,8 +28,8 @@ use crate::{InvalidConfig, NoAnswer, NodeId, Port, ReplyTo};
 
 /// The default of [`RemoteBuilder::discovery_timeout`].
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time that a change of the roster waits for the lineage of a node, which need not be running.
-const LINEAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a change of the roster waits for the reply of a node that need not be running.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client's connections to the nodes of a cluster.
 ///
@@ -157,7 +157,8 @@ impl<N: NetNode> Remote<N> {
     ///
     /// # Errors
     /// Fails if the change is invalid, if the client lacks the admin role, if a node runs a release without rosters, if
-    /// a node of another cluster runs at the new address, or after `timeout`.
+    /// a node of another cluster runs at the new address, if it moves a running node while another node is down, or after
+    /// `timeout`.
     pub fn change_roster(
         &self,
         change: &RosterChange,
@@ -168,6 +169,9 @@ impl<N: NetNode> Remote<N> {
         let nodes = self.nodes(timeout / 2);
         let mut addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
+        if let RosterChange::Move(node, address) = change {
+            self.check_movable(*node, address, PROBE_TIMEOUT.min(timeout / 8))?;
+        }
         match (change, &nodes[..], &self.seeds[..]) {
             // A single node returns from a mistyped address to the one at which it has just replied.
             (RosterChange::Move(_, address), [_], [seed]) if address == seed => {
@@ -202,6 +206,38 @@ impl<N: NetNode> Remote<N> {
         entries.first().filter(|_| is_disputed).map(|it| it.address.clone())
     }
 
+    /// Fails if `node` would move away from an address at which it responds, while another node does not respond. The id
+    /// is then probably mistyped, and the cluster would lose both nodes.
+    fn check_movable(
+        &self,
+        node: NodeId,
+        to: &Address,
+        patience: Duration,
+    ) -> Result<(), RosterError> {
+        if self.table.addresses(node).contains(to) || !self.responds(node, patience) {
+            return Ok(());
+        }
+        match self.members().iter().find(|&&other| other != node && !self.responds(other, patience))
+        {
+            Some(other) => Err(RosterError::Rejected(format!(
+                "{node} is running at its listed address, but {other} is not: check the id, or stop {node} first"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    fn responds(&self, node: NodeId, patience: Duration) -> bool {
+        let begun = platform::now();
+        let is_connecting = || self.table.latest().get(node).is_some_and(|it| it.is_connecting());
+        if self.local.as_ref().is_some_and(|it| it.id == node) {
+            return true;
+        }
+        while is_connecting() && platform::since(begun) < patience {
+            platform::thread::sleep(Duration::from_millis(1));
+        }
+        self.gauges(node, patience).is_some()
+    }
+
     /// Fails if a node of another cluster than `members` runs at `address`.
     fn check_lineage(
         &self,
@@ -209,7 +245,7 @@ impl<N: NetNode> Remote<N> {
         members: &[Address],
         timeout: Duration,
     ) -> Result<(), RosterError> {
-        let patience = LINEAGE_TIMEOUT.min(timeout / 8);
+        let patience = PROBE_TIMEOUT.min(timeout / 8);
         let found = self.roster_client(std::slice::from_ref(address), patience)?.origin();
         let Some(theirs) = found.filter(|it| it.has_lineage()) else { return Ok(()) };
         let others = Vec::from_iter(members.iter().filter(|it| *it != address).cloned());

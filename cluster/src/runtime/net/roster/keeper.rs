@@ -94,12 +94,6 @@ impl Keeper {
             )));
         }
         let next = next.map_err(ChangeReply::Rejected)?;
-        if next.address(node) != self.stored.address(node) && self.is_indispensable(change, links) {
-            return Err(ChangeReply::NotYet(format!(
-                "{node} is running at its listed address, and the others are no majority without it: check the id, \
-                 or stop {node} first"
-            )));
-        }
         match next.address(here) {
             Some(_) => Ok(next),
             // Peers send no acknowledgements to a forgotten node.
@@ -119,16 +113,6 @@ impl Keeper {
         self.is_majority(Some(change.node()), is_open)
             || (is_made || is_astray(change.node()))
                 && self.is_majority(None, |it| is_open(it) || is_astray(it))
-    }
-
-    /// Returns `true` if `change` moves a running node that the majority needs because another node is down. The operator
-    /// has then probably mistyped the id of that other node.
-    fn is_indispensable(&self, change: &RosterChange, links: &[LinkState]) -> bool {
-        let RosterChange::Move(node, _) = *change else { return false };
-        let is_up = |id| id == self.here || links.iter().any(|it| it.peer == id && it.is_open);
-        let (up, down): (Vec<_>, Vec<_>) =
-            self.stored.nodes().map(|it| it.0).partition(|&it| is_up(it));
-        is_up(node) && !down.is_empty() && up.len() <= down.len() + 2
     }
 
     /// Returns the reply to a change of `node` that this server has stored. The change must also have reached the
@@ -195,8 +179,7 @@ mod tests {
             (Forget(n(3)), "-o -c", "NotYet"),
             (Forget(n(1)), "oo", "is leaving"),
             (Forget(n(9)), "oo --", "Rejected(\"n9 is not a node"),
-            (Move(n(3), at(9)), "o- -c oc-- oo ooo o-o ooo-", "Ok("),
-            (Move(n(3), at(9)), "oo- -oo ooo--", "stop n3 first"),
+            (Move(n(3), at(9)), "o- -c oc--", "Ok("),
             (Move(n(3), at(9)), "-- -o -b c- -cc ooc-", "NotYet"),
         ] {
             for links in cases.split(' ') {
