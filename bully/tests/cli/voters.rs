@@ -137,3 +137,15 @@ fn this_and_the_previous_release_vote_for_each_other_and_voters_change_after_the
     join_fourth(&mut fleet, "");
     assert!(epoch(&fleet, &old, 4) > third);
 }
+
+#[test]
+fn updated_list_after_a_join_keeps_the_node_connected() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    epoch(&fleet, new, 3);
+    join_fourth(&mut fleet, "");
+    let joined = epoch(&fleet, new, 4);
+    fleet.start(new, 1, &format!("--nodes {}", fleet.nodes(4)));
+    fleet.stop(4);
+    assert!(epoch(&fleet, new, 3) > joined);
+}

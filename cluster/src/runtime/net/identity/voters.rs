@@ -3,8 +3,8 @@
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
 //! only itself needs no peer. The file `voters` therefore has the ids of the previous start, separated by spaces.
 //!
-//! The new list of a node with data is [provisional](Provisional) until a majority of its nodes has accepted it. Otherwise, a
-//! minority could get from any list to any other, one id at a time.
+//! The new list of a node with data is [provisional](Provisional) until the node knows a leader under it. Otherwise, a
+//! minority could get from any list to any other, one id at a time, and a later majority could miss the last epoch.
 //!
 //! Earlier releases did not write the file. A [sole voter](SoleVoter) without it therefore waits for former peers.
 
@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::data_dir::{self, DataDirError};
+use super::disk;
+use crate::net::address::Address;
+use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
 use crate::{Members, NodeId};
 
@@ -54,15 +57,6 @@ pub(crate) struct KnownPeers<'a> {
 }
 
 impl KnownPeers<'_> {
-    /// Returns `true` if a voter was forgotten, or if `next` only adds nodes that have joined. The protocol stores such
-    /// changes of its voters itself.
-    fn has_changed(&self, previous: &Members, next: &Members) -> bool {
-        let changes = &self.roster.changes;
-        previous.iter().any(|it| changes.is_forgotten(it))
-            || previous.iter().all(|it| next.contains(it))
-                && next.iter().all(|it| previous.contains(it) || changes.get(it).is_some())
-    }
-
     /// Returns `true` if the stored roster shows that an earlier start listed current nodes besides `voters`.
     fn lists_other_founders(&self, voters: &Members) -> bool {
         let RosterFile { configured, changes, .. } = self.roster;
@@ -70,12 +64,24 @@ impl KnownPeers<'_> {
             && changes.has_changes()
     }
 
-    /// Returns `true` if `next` omits only ids that the node has never met, and has at most as many known peers instead.
+    /// Returns `true` if `next` only replaces ids that the node has never met, with at most one other such id.
     fn corrects(&self, previous: &Members, next: &Members) -> bool {
         next.count() <= previous.count()
             && !difference(previous, next).any(self.has_met)
-            && difference(next, previous).all(self.has_met)
+            && difference(next, previous).filter(|&it| !(self.has_met)(it)).count() <= 1
     }
+}
+
+/// Returns `true` if a voter was forgotten, or if `next` only adds nodes that have joined. The protocol stores such changes
+/// of its voters itself.
+fn has_changed(
+    RosterFile { changes, .. }: &RosterFile,
+    previous: &Members,
+    next: &Members,
+) -> bool {
+    previous.iter().any(|it| changes.is_forgotten(it))
+        || difference(previous, next).next().is_none()
+            && difference(next, previous).all(|it| changes.get(it).is_some())
 }
 
 fn difference(these: &Members, those: &Members) -> impl Iterator<Item = NodeId> {
@@ -102,6 +108,33 @@ pub(crate) struct Provisional {
 }
 
 impl Provisional {
+    /// Checks that the running peers with the `rosters` cannot elect another leader. Each of them may have added or omitted
+    /// an id too.
+    pub(crate) fn check_peers<'a>(
+        &self,
+        rosters: impl IntoIterator<Item = (&'a Address, &'a Roster)>,
+    ) -> Result<(), DataDirError> {
+        for (address, roster) in rosters.into_iter().filter(|it| !it.1.has_changes()) {
+            let Ok(theirs) = roster.members(None) else { continue };
+            let all = self.voters.count() + difference(&theirs, &self.voters).count();
+            if self.voters.majority() + theirs.majority() <= all {
+                let found =
+                    format!("a cluster whose node at {address} lists {:?}", theirs.as_slice());
+                let expected = format!(
+                    "a list that differs by one id, because {:?} could elect a second leader: correct the options \
+                     of this node, or stop that node",
+                    self.voters.as_slice()
+                );
+                return Err(DataDirError::Foreign {
+                    path: self.directory.clone(),
+                    found,
+                    expected,
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Records the voters, and returns `true`, if a majority of them `has_accepted` this node's settings.
     pub(crate) fn settle(
         &self,
@@ -133,6 +166,24 @@ impl SoleVoter {
     }
 }
 
+/// Returns `true` if `voters` differ from the recorded ids because the cluster has changed its voters since. The node must
+/// then use the voters that its protocol has stored, or its peers would refuse it for its list.
+pub(crate) fn are_updated(
+    directory: &Path,
+    voters: &Members,
+    roster: &RosterFile,
+) -> Result<bool, DataDirError> {
+    let Some(Stored::Ids(previous)) = data_dir::parse(directory, FILE, LENGTH_MAX)? else {
+        return Ok(false);
+    };
+    // A node that is listed, but has never connected, has not become a voter.
+    let unmet = disk::unmet(directory, difference(voters, &previous).collect())?;
+    let has_lost_voter = previous.iter().any(|it| roster.changes.is_forgotten(it));
+    Ok(previous != *voters
+        && has_changed(roster, &previous, voters)
+        && (has_lost_voter || unmet.is_empty()))
+}
+
 /// Records `voters` for the next start, or returns the step that must precede this.
 ///
 /// # Errors
@@ -145,7 +196,7 @@ pub(crate) fn replace(
     let is_sole = voters.count() == 1;
     match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
         Some(Stored::Ids(previous))
-            if previous == voters || known.has_changed(previous, voters) =>
+            if previous == voters || has_changed(known.roster, previous, voters) =>
         {
             Ok(None)
         }
@@ -241,6 +292,8 @@ mod tests {
             ("123", "1234", "23", 0, true),
             ("12", "1", "", 0, true),
             ("127", "123", "23", 0, true),
+            ("1235", "1234", "23", 0, true),
+            ("12378", "12345", "23", 0, false),
             ("178", "123", "new", 0, true),
             ("123", "1", "23", -3, true),
             ("1", "12", "2", 2, true),
@@ -293,6 +346,28 @@ mod tests {
         for ids in ["123", "12345"] {
             let pending = start(directory.path(), ids, "2345", 0).unwrap();
             assert!(matches!(pending, Some(Pending::Provisional(_))), "{ids}");
+        }
+    }
+
+    #[test]
+    fn edited_list_must_share_a_majority_with_the_lists_of_running_peers() {
+        let address: Address = "db:1".parse().unwrap();
+        for (own, theirs, is_accepted) in [
+            ("123", "1234", true),
+            ("12345", "123", false),
+            ("123", "12345", false),
+            ("1235", "1234", true),
+        ] {
+            let list = Provisional { directory: PathBuf::new(), voters: members(own) };
+            let mut roster =
+                Roster::configured(members(theirs).iter().map(|id| (id, address.clone())));
+            assert_eq!(
+                list.check_peers([(&address, &roster)]).is_ok(),
+                is_accepted,
+                "{own} and {theirs}"
+            );
+            roster.change(NodeId::new(1), address.clone(), false);
+            assert!(list.check_peers([(&address, &roster)]).is_ok(), "spares may be listed");
         }
     }
 

@@ -231,7 +231,9 @@ impl<N: NetNode> Builder<N> {
         if options.batch_max == 0 {
             return Err(InvalidConfig::new("batch_max", 0, "at least 1").into());
         }
-        let config = if setup.is_newcomer()? { N::joining(config) } else { config };
+        let joins = setup.is_newcomer()?
+            || setup.has_updated_voters(&|members| N::configured_voters(&config, members))?;
+        let config = if joins { N::joining(config) } else { config };
         let startup = setup.prepare(Box::new(Configured::<N>(config.clone())))?;
         let config = if startup.is_late { N::joining(config) } else { config };
 

@@ -138,6 +138,20 @@ impl Setup {
         Ok(!self.seeds.is_empty() && (!lists_peers || !has_data || stored()?.is_some()))
     }
 
+    /// Returns `true` if the node's list was brought up to date after a change of the voters. `configured` returns the
+    /// [configured voters](crate::Node::configured_voters).
+    pub(crate) fn has_updated_voters(
+        &self,
+        configured: &dyn Fn(&Members) -> Option<Members>,
+    ) -> Result<bool, StartError> {
+        let Some(directory) = &self.directory else { return Ok(false) };
+        let Some(file) = RosterFile::read(directory)? else { return Ok(false) };
+        let Some(voters) = configured(&file.roster().members(Some(self.here))?) else {
+            return Ok(false);
+        };
+        Ok(voters::are_updated(directory, &voters, &file)?)
+    }
+
     pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
@@ -191,7 +205,10 @@ impl Setup {
                 Some(voters::Pending::Sole(sole)) => {
                     caller_checks.push(Box::new(|callers| Ok(sole.finish(callers)?)));
                 }
-                Some(voters::Pending::Provisional(list)) => provisional_voters = Some(list),
+                Some(voters::Pending::Provisional(list)) => {
+                    list.check_peers(&self.fetch_peers(&*protocol, &file.roster())?)?;
+                    provisional_voters = Some(list);
+                }
                 None => {}
             }
         }

@@ -15,6 +15,8 @@ use crate::net::identity::disk::Disk;
 use crate::net::identity::voters::Provisional;
 use crate::net::logging;
 use crate::runtime::spawn_thread;
+use crate::runtime::threads::mailbox::Control;
+use crate::{NodeState, Role};
 
 /// How often the identity is saved. A copy of a running node's directory is recognised once it is about this old.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -66,8 +68,11 @@ impl Ticker {
 }
 
 fn settle(voters: &mut Option<Provisional>, server: &ServerState) -> Result<(), DataDirError> {
-    let has_accepted = |id| id == server.here || server.peers().any(|it| it == id);
-    if voters.as_ref().map_or(Ok(false), |it| it.settle(has_accepted))? {
+    let Some(list) = voters else { return Ok(()) };
+    let standing = server.question(Control::State).and_then(NodeState::standing);
+    // A node with several groups reports no leader.
+    let is_led = standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica);
+    if is_led && list.settle(|id| id == server.here || server.peers().any(|it| it == id))? {
         *voters = None;
     }
     Ok(())

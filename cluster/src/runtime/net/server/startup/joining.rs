@@ -130,6 +130,17 @@ impl Setup {
         Ok(())
     }
 
+    /// Returns the roster of each other node in `roster` that replies in time.
+    pub(super) fn fetch_peers(
+        &self,
+        protocol: &dyn Protocol,
+        roster: &Roster,
+    ) -> Result<BTreeMap<Address, Roster>, StartError> {
+        let peers = Vec::from_iter(roster.nodes().filter(|it| it.0 != self.here).map(|it| it.1));
+        let net = self.net(protocol.pattern(), Initiator::Client);
+        self.fetch_rosters(&net, &peers).map_err(|it| it.at_start("cannot ask the other nodes"))
+    }
+
     /// Returns the roster of each node at `addresses` that replies in time.
     fn fetch_rosters(
         &self,
