@@ -176,12 +176,11 @@ pub(crate) fn are_updated(
     let Some(Stored::Ids(previous)) = data_dir::parse(directory, FILE, LENGTH_MAX)? else {
         return Ok(false);
     };
-    // A node that is listed, but has never connected, has not become a voter.
-    let unmet = disk::unmet(directory, difference(voters, &previous).collect())?;
-    let has_lost_voter = previous.iter().any(|it| roster.changes.is_forgotten(it));
-    Ok(previous != *voters
-        && has_changed(roster, &previous, voters)
-        && (has_lost_voter || unmet.is_empty()))
+    // A node that has never connected has not been part of a change. Its id may be mistyped.
+    let forgotten = || previous.iter().filter(|&it| roster.changes.is_forgotten(it));
+    let unmet = disk::unmet(directory, difference(voters, &previous).chain(forgotten()).collect())?;
+    let is_real = unmet.is_empty() || forgotten().any(|it| !unmet.contains(&it));
+    Ok(previous != *voters && has_changed(roster, &previous, voters) && is_real)
 }
 
 /// Records `voters` for the next start, or returns the step that must precede this.
@@ -235,7 +234,7 @@ fn refusal(directory: &Path, previous: &Stored, voters: &Members) -> DataDirErro
     };
     let expected = format!(
         "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
-         and change the voters with `members`. To accept repeated epochs instead, stop all nodes, and delete {}{}",
+         and change the voters with `members`, or by one id after each election. To accept repeated epochs instead, stop all nodes, and delete {}{}",
         voters.as_slice(),
         directory.join(FILE).display(),
         if voters.count() == 1 { " and any file `roster` beside it" } else { "" }
