@@ -103,6 +103,8 @@ pub use contract::node::{
     EffectsOf, Input, InputOf, LAST_INDEX, LAST_TERM, NEEDS_NO_LEADER, Node, Redirect, Standing,
     UNLISTED_NODES,
 };
+#[doc(hidden)]
+pub use contract::node::{COMMITTED, VOTERS};
 pub use contract::port::{Port, ReplyTo, Sink};
 #[doc(hidden)]
 pub use contract::port_adapter::adapt_port;

@@ -24,6 +24,14 @@ pub const LAST_INDEX: &str = "log entries";
 /// witness. A server uses it to refuse a recovery that has run on a survivor with an older log.
 pub const LAST_TERM: &str = "last term";
 
+/// The name of the gauge with the index of the last entry that a node knows to be committed.
+#[doc(hidden)]
+pub const COMMITTED: &str = "committed";
+
+/// The name of the gauge with the number of voters in a node's configuration.
+#[doc(hidden)]
+pub const VOTERS: &str = "voters";
+
 /// The name of the gauge with the number of nodes that are in the protocol's configuration, but not in the roster.
 pub const UNLISTED_NODES: &str = "unlisted nodes";
 
@@ -106,9 +114,10 @@ pub trait Node: Sized + Send + 'static {
 
     /// Returns the voters if the options of a start determine them, instead of the node's records. The default is `None`.
     ///
-    /// A server with a directory compares the result with that of its previous start, until the roster has forgotten one of
-    /// those voters. The result may add or omit one node, add nodes that have joined, or correct ids that the server has
-    /// never met. The server refuses to start with any other change, or without its last peer.
+    /// A server with a directory compares the result with the voters that it has recorded, until the roster has forgotten
+    /// one of them. The result may add or omit one node, add nodes that have joined, or correct ids that the server has
+    /// never met. The server refuses to start with any other change, without its last peer, or with an edit whose majority
+    /// need not overlap that of a running peer. It records an edit once it has known a leader for a second.
     fn configured_voters(_config: &Self::Config, _members: &Members) -> Option<Members> {
         None
     }

@@ -184,7 +184,7 @@ impl<S: StateMachine> Raft<S> {
             (cluster::LAST_INDEX, self.last_index().get()),
             (cluster::LAST_TERM, if self.is_witness() { 0 } else { self.last().term.get() }),
             ("entries held", self.log.len() as u64),
-            ("committed", self.commit.get()),
+            (cluster::COMMITTED, self.commit.get()),
             ("applied", self.replica.applied.get()),
             ("campaigns", self.counts.campaigns),
             ("leaderships", self.counts.leaderships),
@@ -209,7 +209,7 @@ impl<S: StateMachine> Raft<S> {
             ("votes withheld", self.counts.withheld),
             ("impostors ignored", self.counts.impostors),
             ("taken for the other kind", self.counts.misfits),
-            ("voters", self.configuration().voters().len() as u64),
+            (cluster::VOTERS, self.configuration().voters().len() as u64),
             ("learners", self.configuration().learners().len() as u64),
             ("witnesses", self.configuration().witnesses().len() as u64),
             (

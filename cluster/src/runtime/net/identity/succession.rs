@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::{LAST_INDEX, LAST_TERM, NodeId};
+use crate::{COMMITTED, LAST_INDEX, LAST_TERM, NodeId};
 
 /// The name of the gauge that only a node with a pending recovery reports.
 const PENDING: &str = "recovery pending";
-/// The name of the gauge with the commit index.
-const COMMITTED: &str = "committed";
 
 /// The term and the index of the last entry of a log.
 pub(crate) type LogEnd = (u64, u64);

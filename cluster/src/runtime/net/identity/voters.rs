@@ -1,7 +1,7 @@
-//! Refuses a start whose [configured voters](crate::Node::configured_voters) could outvote those of the previous start.
+//! Refuses a start whose [configured voters](crate::Node::configured_voters) could outvote the recorded ones.
 //!
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
-//! only itself needs no peer. The file `voters` therefore has the ids of the previous start, separated by spaces.
+//! only itself needs no peer. The file `voters` therefore has the ids of the last accepted list, separated by spaces.
 //!
 //! The new list of a node with data is [provisional](Provisional) until the node knows a leader under it. Otherwise, a
 //! minority could get from any list to any other, one id at a time, and a later majority could miss the last epoch.
@@ -234,7 +234,8 @@ fn refusal(directory: &Path, previous: &Stored, voters: &Members) -> DataDirErro
     };
     let expected = format!(
         "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
-         and change the voters with `members`, or by one id after each election. To accept repeated epochs instead, stop all nodes, and delete {}{}",
+         and change the voters with `members`, or by one id after each election. \
+         To accept repeated epochs instead, stop all nodes, and delete {}{}",
         voters.as_slice(),
         directory.join(FILE).display(),
         if voters.count() == 1 { " and any file `roster` beside it" } else { "" }

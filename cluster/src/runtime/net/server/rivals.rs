@@ -18,16 +18,16 @@ use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RECOVERING_FILE;
 use crate::net::transport::context::NetContext;
-use crate::{LAST_INDEX, NodeId};
+use crate::{LAST_INDEX, LAST_TERM, NodeId, VOTERS};
 
 /// The number of times that a round asks the addresses that it has learned so far.
 const HOPS: usize = 3;
 /// The time that each of these steps waits for replies.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The name of the gauge with the number of voters.
-const VOTERS: &str = "voters";
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 10;
+
+type Gauges = Vec<(String, u64)>;
 
 /// A check that has not passed yet.
 pub(crate) struct Rivals {
@@ -76,31 +76,12 @@ impl Rivals {
             let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
             Some(format!("an unknown address of {caller}"))
         };
-        let rival = self.first_serving(&replies)?;
+        let rival =
+            first_serving(&self.roster, &replies, |nodes| Ok(self.connect(nodes)?.fetch_gauges()))?;
         let Some(rival) = rival.or_else(hidden) else { return Ok(replies) };
         // The refusal must last, or the service manager would start this node as soon as the rival restarts.
         data_dir::replace(&self.directory, RECOVERING_FILE, &rival)?;
         Err(self.refusal(&rival))
-    }
-
-    /// Returns the address of the first lost node that [may serve](may_serve).
-    fn first_serving(
-        &self,
-        replies: &BTreeMap<Address, Roster>,
-    ) -> Result<Option<String>, StartError> {
-        let lost =
-            Vec::from_iter(replies.keys().filter(|it| !is_listed(&self.roster, it)).cloned());
-        if lost.is_empty() {
-            return Ok(None);
-        }
-        let mut gauges = self.connect(&lost)?.fetch_gauges();
-        let mut lost = lost
-            .iter()
-            .enumerate()
-            .map(|(index, at)| (at, gauges.remove(&index).unwrap_or_default()));
-        Ok(lost
-            .find(|(at, gauges)| may_serve(&replies[at], gauges, replies))
-            .map(|it| it.0.to_string()))
     }
 
     fn connect(&self, addresses: &[Address]) -> Result<RosterClient, StartError> {
@@ -138,6 +119,29 @@ impl Rivals {
     }
 }
 
+/// Returns the address of the first node that `own` lacks, and that [may serve](may_serve). `fetch_gauges` returns the
+/// gauges of some nodes by their index.
+fn first_serving(
+    own: &Roster,
+    replies: &BTreeMap<Address, Roster>,
+    fetch_gauges: impl FnOnce(&[Address]) -> Result<BTreeMap<usize, Gauges>, StartError>,
+) -> Result<Option<String>, StartError> {
+    if replies.keys().all(|it| is_listed(own, it)) {
+        return Ok(None);
+    }
+    let running = Vec::from_iter(replies.keys().cloned());
+    let mut gauges = fetch_gauges(&running)?;
+    let logs = running.into_iter().enumerate();
+    let logs = logs.map(|(index, at)| (at, gauges.remove(&index).unwrap_or_default()));
+    let logs = BTreeMap::from_iter(logs.filter(|it| gauge(&it.1, LAST_INDEX) != Some(0)));
+    let rival = logs.keys().find(|&at| !is_listed(own, at) && may_serve(&replies[at], &logs));
+    Ok(rival.map(Address::to_string))
+}
+
+fn gauge(gauges: &Gauges, name: &str) -> Option<u64> {
+    gauges.iter().find(|it| it.0 == name).map(|it| it.1)
+}
+
 fn is_listed(roster: &Roster, address: &Address) -> bool {
     roster.nodes().any(|it| it.1 == *address)
 }
@@ -148,18 +152,14 @@ fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) ->
     entries.any(|it| replies.contains_key(&it.address) && !is_listed(own, &it.address))
 }
 
-/// Returns `true` if a node with `roster` and `gauges` has a log, and if enough of its nodes have replied for a majority
-/// of its voters. Those nodes may include survivors and spares.
-fn may_serve(
-    roster: &Roster,
-    gauges: &[(String, u64)],
-    replies: &BTreeMap<Address, Roster>,
-) -> bool {
-    let gauge = |name| gauges.iter().find(|it| it.0 == name).map(|it| it.1);
+/// Returns `true` if enough nodes of `roster` run with `logs` for a majority of the voters. Those nodes may include
+/// survivors and spares. The latest log has the number of voters, because a spare receives no further changes.
+fn may_serve(roster: &Roster, logs: &BTreeMap<Address, Gauges>) -> bool {
+    let running = Vec::from_iter(roster.nodes().filter_map(|it| logs.get(&it.1)));
+    let latest = running.iter().max_by_key(|it| (gauge(it, LAST_TERM), gauge(it, LAST_INDEX)));
+    let voters = latest.and_then(|it| gauge(it, VOTERS)).filter(|&it| it > 0);
     let listed = roster.nodes().count() as u64;
-    let voters = gauge(VOTERS).filter(|&it| it > 0).map_or(listed, |it| it.min(listed));
-    let running = roster.nodes().filter(|it| replies.contains_key(&it.1)).count() as u64;
-    gauge(LAST_INDEX) != Some(0) && 2 * running > voters
+    2 * running.len() as u64 > voters.map_or(listed, |it| it.min(listed))
 }
 
 #[cfg(test)]
@@ -182,27 +182,33 @@ mod tests {
         assert_eq!(found, [true, false, true, false, false]);
     }
 
+    /// Returns `true` if node 1 finds a rival. Each of the `running` nodes has an id, a last index and a number of voters.
+    fn has_rival(listed: u32, survivors: u32, running: &[(u32, u64, u64)]) -> bool {
+        let roster = |count| Roster::configured((1..=count).map(|id| (NodeId::new(id), at(id))));
+        let replies = running.iter().map(|it| (at(it.0), roster(listed))).collect();
+        let gauges =
+            running.iter().map(|it| vec![(LAST_INDEX.to_owned(), it.1), (VOTERS.to_owned(), it.2)]);
+        first_serving(&roster(survivors), &replies, |_| Ok(gauges.enumerate().collect()))
+            .unwrap()
+            .is_some()
+    }
+
     #[test]
-    fn lost_nodes_serve_only_with_a_log_and_a_majority_of_their_voters() {
-        for (up, nodes, voters, serves) in [
-            (1, 1, None, true),
-            (1, 2, None, false),
-            (2, 5, None, false),
-            (3, 5, None, true),
-            (2, 4, Some(3), true),
-            (2, 5, Some(4), false),
-            (2, 4, Some(0), false),
+    fn lost_nodes_serve_only_with_logs_and_a_majority_of_the_latest_voters() {
+        for (listed, survivors, running, serves, case) in [
+            (3, 1, &[(2, 9, 3), (3, 9, 3)][..], true, "a lost majority"),
+            (3, 2, &[(2, 9, 3), (3, 8, 3)], true, "a survivor and a lost node"),
+            (3, 3, &[(2, 9, 3), (3, 9, 3)], false, "only survivors"),
+            (3, 1, &[(2, 0, 3), (3, 9, 3)], false, "an empty replacement"),
+            (5, 1, &[(2, 9, 5), (3, 9, 5)], false, "a minority"),
+            (5, 1, &[(2, 9, 4), (3, 9, 4)], false, "half of the voters"),
+            (4, 1, &[(2, 9, 3), (3, 9, 3)], true, "a stopped spare"),
+            (4, 1, &[(2, 9, 0), (3, 9, 0)], false, "half of the nodes, with unknown voters"),
+            (5, 1, &[(2, 9, 0), (3, 9, 0), (4, 9, 0)], true, "a majority, with unknown voters"),
+            (7, 3, &[(2, 9, 6), (3, 9, 6), (4, 5, 3)], false, "a spare with outdated voters"),
+            (2, 1, &[(2, 9, 1)], true, "a sole voter"),
         ] {
-            let roster = Roster::configured((1..=nodes).map(|id| (NodeId::new(id), at(id))));
-            let replies = (1..=up).map(|id| (at(id), roster.clone())).collect();
-            let mut gauges = Vec::from_iter(voters.map(|it| (VOTERS.to_owned(), it)));
-            assert_eq!(
-                may_serve(&roster, &gauges, &replies),
-                serves,
-                "{up} of {nodes}, {voters:?}"
-            );
-            gauges.push((LAST_INDEX.to_owned(), 0));
-            assert!(!may_serve(&roster, &gauges, &replies), "the log is empty");
+            assert_eq!(has_rival(listed, survivors, running), serves, "{case}");
         }
     }
 }
