@@ -94,8 +94,7 @@ impl<S: StateMachine> Raft<S> {
         };
         // Reject a mistyped id, or the operator would shut down a node that was never removed.
         let unknown = |node: &NodeId| !self.members.contains(*node) && !current.contains(*node);
-        let removes_nobody =
-            matches!(change, Change::Remove(old) | Change::Replace { old, .. } if unknown(old));
+        let removes_nobody = matches!(change, Change::Remove(node) if unknown(node));
         let cannot_catch_up = next.new_voters(current).iter().any(|&it| !self.members.contains(it));
         if removes_nobody || cannot_catch_up || next.nodes().iter().any(unknown) {
             return Err(Error::NoSuchMember);

@@ -59,8 +59,9 @@ impl Status {
                     row[4] = status.commit.to_string();
                     row[5] = status.applied.to_string();
                     row[6] = format!("{:?}", status.recognition).to_lowercase();
+                    // A removed node may not have received its removal.
                     if members.as_ref().is_some_and(|it| !it.contains(id)) {
-                        row[6] = row[6].replace("voter", "spare");
+                        "guest, spare".clone_into(&mut row[6]);
                     } else if status.configuration.contains(*id) && !status.configuration.votes(*id)
                     {
                         row[6].push_str(", learner");
@@ -179,7 +180,11 @@ impl Members {
             Wish::Add { node } => self.add(node, Change::AddVoter),
             Wish::AddWitness { node } => self.add(node, Change::AddWitness),
             Wish::AddLearner { node } => self.add(node, Change::AddLearner),
-            Wish::Replace { old, new } => self.add(new, |new| Change::Replace { old: *old, new }),
+            Wish::Replace { old, new } => {
+                // If `new` votes, the leader cannot tell a mistyped id from a completed replacement.
+                self.whom.check_known::<Raft<Map>>(*old)?;
+                self.add(new, |new| Change::Replace { old: *old, new })
+            }
             Wish::Promote { node } => self.change(Change::Promote(*node)),
             Wish::Demote { node } => self.change(Change::Demote(*node)),
             Wish::Remove { node } => self.change(Change::Remove(*node)),
@@ -248,9 +253,6 @@ fn explain(change: &Change, error: &CallError) -> Option<String> {
         }
         (Change::Replace { old, new }, UnfitMember) => {
             format!("{old} must be a voter other than {new}")
-        }
-        (Change::Replace { old, new }, NoSuchMember) => {
-            format!("{old} and {new} must be nodes of the cluster (see `status`)")
         }
         (Change::Renew(node), UnfitMember) => format!("{node} is not a voter (use `members add`)"),
         (

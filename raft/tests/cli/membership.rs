@@ -46,9 +46,10 @@ fn every_membership_change_succeeds_while_the_cluster_serves() {
     granted(&nodes, &["demote", "4"], "voters=(1 2 3) learners=(4)");
     granted(&nodes, &["remove", "4"], "voters=(1 2 3)");
     granted(&nodes, &["replace", "3", "4"], "voters=(1 2 4)");
-    refused(&nodes, &["replace", "33", "4"], "n33 and n4 must be nodes of the cluster");
-    eventually("`status` does not show three voters", || {
-        (nodes.ask(&["status"]).1.matches("voter").count() == 3).then_some(())
+    refused(&nodes, &["replace", "33", "4"], "n33 is not a node of this cluster");
+    eventually("`status` does not show three voters and a spare", || {
+        let said = nodes.ask(&["status"]).1;
+        (["voter", "guest, spare"].map(|it| said.matches(it).count()) == [3, 1]).then_some(())
     });
     answers(nodes.fronts[1], &["SET", "sky", "grey"], "+OK");
     granted(&nodes, &["voters", "1,2,3"], "voters=(1 2 3)");

@@ -245,6 +245,22 @@ impl ClusterArgs {
         Ok(report(&change, changed)?)
     }
 
+    /// Checks that `node` is listed, was forgotten, or may be a member without an address.
+    ///
+    /// # Errors
+    /// Fails if the cluster has never had that node, and as [`connect`](Self::connect) does.
+    #[doc(hidden)]
+    pub fn check_known<N: NetNode>(&self, node: NodeId) -> Result<(), Failure> {
+        let remote = self.connect::<N>()?;
+        if remote.nodes(self.timeout).iter().any(|it| it.0 == node)
+            || remote.forgotten_at(node).is_some()
+            || has_unlisted(&remote, SURVEY_TIMEOUT.min(self.timeout))
+        {
+            return Ok(());
+        }
+        Err(failure(RosterError::Rejected(RosterChange::Forget(node).unknown_node())))
+    }
+
     /// Repeats `attempt` while its error `is_transient` and the timeout has not passed.
     ///
     /// # Errors
