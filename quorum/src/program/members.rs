@@ -25,14 +25,14 @@ pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
         complain!("run `quorum layout` to move data to {node}");
         Ok(())
     };
-    args.execute::<Replica, _>(add, |node, is_listed| {
+    args.execute::<Replica, _>(add, |node, _| {
         check_unused(cluster, node)?;
-        if is_listed { cluster.retry(|| check_delivered(cluster, node), |_| true) } else { Ok(()) }
+        cluster.retry(|| check_delivered(cluster, node), |_| true)
     })
 }
 
 /// Checks that `node` is not delivering hints, which may be the only copies of writes at the level `one`. A node that is
-/// down, or that has lost contact with a peer, might never finish.
+/// down or unlisted, or that has lost contact with a peer, might never finish.
 fn check_delivered(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
     let remote = cluster.connect()?;
     remote.nodes(cluster.timeout);

@@ -60,7 +60,7 @@ impl LocalReplica {
         }
         env.counts.collected += tombstones.len() as u64;
         let keys: Vec<Key> = tombstones.into_iter().map(|(key, _)| key).collect();
-        self.collected.note_absent(&collected);
+        self.collected.note_absent(|node| !collected.fences.contains_key(&node));
         self.collected.merge(&collected);
         let persisted = env.write(self.collected.record(keys.clone()));
         keys.iter().for_each(|key| self.storage.remove(key, persisted));

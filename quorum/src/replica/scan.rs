@@ -41,7 +41,7 @@ impl LocalReplica {
             return None;
         }
         let upto = entries.last().map(|(key, ..)| key.clone()).filter(|_| !is_last);
-        if self.collected.merge(&collected) {
+        if self.collected.inherit(&collected, &env.members) {
             env.write(self.collected.record(Vec::new()));
         }
         for (key, entry, promised) in entries {

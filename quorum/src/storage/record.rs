@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::NodeId;
+use cluster::{Members, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Layouts;
@@ -103,11 +103,12 @@ impl Collected {
         Record::Collected { keys, collected: self.clone() }
     }
 
-    /// Marks the coordinators for which `collection` has not waited, by raising their fences to operation 0 of their next
-    /// incarnation. No operation has that number, and the next collection that waits for them raises the fence again.
-    pub(crate) fn note_absent(&mut self, collection: &Self) {
-        for (node, fence) in &mut self.fences {
-            if !collection.fences.contains_key(node)
+    /// Marks the coordinators that `is_absent` from a collection, by raising their fences to operation 0 of their next
+    /// incarnation. No operation has that number. A later collection removes the mark once the coordinator has entered
+    /// that incarnation, which it does when a replica rejects one of its writes.
+    pub(crate) fn note_absent(&mut self, is_absent: impl Fn(NodeId) -> bool) {
+        for (&node, fence) in &mut self.fences {
+            if is_absent(node)
                 && fence.count > 0
                 && let Some(incarnation) = fence.incarnation.next()
             {
@@ -116,20 +117,29 @@ impl Collected {
         }
     }
 
+    /// Merges the state of another replica. A former member stays absent if either side has collected without it.
+    /// Returns `true` if anything changed.
+    pub(crate) fn inherit(&mut self, other: &Self, members: &Members) -> bool {
+        let before = self.clone();
+        self.merge(other);
+        self.note_absent(|node| {
+            !members.contains(node) && (before.has_missed(node) || other.has_missed(node))
+        });
+        *self != before
+    }
+
     /// Returns `true` if the last collection did not wait for `node`.
     pub(crate) fn has_missed(&self, node: NodeId) -> bool {
         !self.fences.is_empty() && self.fences.get(&node).is_none_or(|fence| fence.count == 0)
     }
 
-    /// Raises the counter and each fence to at least its value in `other`. Returns `true` if anything changed.
-    pub(crate) fn merge(&mut self, other: &Self) -> bool {
-        let before = self.clone();
+    /// Raises the counter and each fence to at least its value in `other`.
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.counter = self.counter.max(other.counter);
         for (&node, &op) in &other.fences {
             let fence = self.fences.entry(node).or_insert(op);
             *fence = op.max(*fence);
         }
-        *self != before
     }
 }
 
@@ -213,5 +223,28 @@ mod logged {
         let members = cluster::Members::first(3).unwrap();
         let layouts = Layouts::first(&members, &crate::Config::default());
         assert_eq!(*deserialize(serde_json::to_value(&layouts).unwrap()).unwrap(), layouts);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn collection_among(nodes: u32) -> Collected {
+        let fence = OpId { incarnation: Incarnation::new(1), count: 7 };
+        Collected { counter: 1, fences: (1..=nodes).map(|id| (NodeId::new(id), fence)).collect() }
+    }
+
+    #[test]
+    fn replica_inherits_that_a_collection_has_missed_a_former_member() {
+        for (sources, members, has_missed) in
+            [([3, 4], 3, true), ([4, 3], 3, true), ([4, 4], 3, false), ([3, 4], 4, false)]
+        {
+            let (mut own, members) = (Collected::default(), Members::first(members).unwrap());
+            sources.iter().for_each(|&nodes| _ = own.inherit(&collection_among(nodes), &members));
+            assert_eq!(own.has_missed(NodeId::new(4)), has_missed, "{sources:?}, {members:?}");
+            assert!(!own.has_missed(NodeId::new(3)));
+            assert!(!own.inherit(&collection_among(sources[1]), &members), "a further page");
+        }
     }
 }
