@@ -4,7 +4,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use cluster::explore::{Fingerprint, Frame};
-use cluster::{Input, Members, NodeId, RequestId, Timestamp, WallTime};
+use cluster::{Access, Input, Members, NodeId, RequestId, Timestamp, WallTime};
 
 use crate::config::Guarantee;
 use crate::coordinator::Coordinator;
@@ -140,6 +140,9 @@ impl Router {
     }
 
     fn request(&mut self, env: &mut Env, id: RequestId, body: Request) {
+        if body.access() == Access::Write && env.peers.is_excluded() {
+            return env.out.respond_now(id, Err(Error::Unavailable { live: 0, needed: 1 }));
+        }
         let write = |value| Change::Write { value, condition: None, time_to_live: None };
         let level = |quorum: Option<usize>| quorum.map(Level::Replicas);
         let now = env.now;

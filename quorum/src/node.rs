@@ -133,20 +133,7 @@ impl Node for Replica {
     }
 
     fn access(request: &Request) -> Access {
-        match request {
-            Request::Get { .. }
-            | Request::Read { .. }
-            | Request::List { .. }
-            | Request::Status
-            | Request::Usage
-            | Request::Layout { change: None, .. }
-            | Request::Layout { is_preview: true, .. } => Access::Read,
-            Request::Put { .. }
-            | Request::Delete { .. }
-            | Request::Write { .. }
-            | Request::Replace { .. } => Access::Write,
-            Request::Layout { .. } => Access::Admin,
-        }
+        request.access()
     }
 
     fn message_size(message: &Message) -> usize {
@@ -171,6 +158,7 @@ impl Node for Replica {
     }
 
     fn on_refused(&mut self, _: Now, peer: NodeId, _: &mut Out) {
+        self.common.peers.on_refused(peer);
         self.parts.rebuilder.on_refused(peer);
     }
 
@@ -192,7 +180,11 @@ impl Node for Replica {
 
     fn problem(&self) -> Option<String> {
         let conflict = self.parts.layout.layout_conflict(&self.common);
-        conflict.or_else(|| self.parts.rebuilder.rebuild_obstacle(&self.common))
+        conflict.or_else(|| self.parts.rebuilder.rebuild_obstacle(&self.common)).or_else(|| {
+            let advice = "the peers refuse this node, so it accepts no writes: stop it if it was removed or replaced, \
+                or correct the options";
+            self.common.peers.is_excluded().then(|| advice.to_owned())
+        })
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {

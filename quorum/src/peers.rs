@@ -28,6 +28,8 @@ struct Peer {
     /// Whether the peer has sent no reply since the last probe.
     awaited: bool,
     has_replied: Unhashed<bool>,
+    /// Whether the peer's server has [refused](cluster::Node::on_refused) this node since the peer's last reply.
+    has_refused: bool,
     /// The number of consecutive probe intervals without a reply.
     misses: u32,
     /// The number of misses after which the peer is suspected. At least 1.
@@ -92,6 +94,7 @@ impl Peers {
             misses_max: misses_max(id),
             awaited: false,
             has_replied: Unhashed(false),
+            has_refused: false,
             misses: 0,
             is_rebuilding: false,
             lags: false,
@@ -198,8 +201,23 @@ impl Peers {
         let was_suspected = peer.is_suspected();
         peer.awaited = false;
         peer.has_replied = Unhashed(true);
+        peer.has_refused = false;
         peer.misses = 0;
         was_suspected
+    }
+
+    pub(crate) fn on_refused(&mut self, node: NodeId) {
+        if let Some(index) = self.index_of(node) {
+            self.peers[index].has_refused = true;
+        }
+    }
+
+    /// Returns `true` if more peers refuse this node than reply to it, as after its removal or replacement. The store
+    /// would never receive a write that only this node has acknowledged.
+    pub(crate) fn is_excluded(&self) -> bool {
+        let refusing = self.peers.iter().filter(|it| it.has_refused).count();
+        let replies = |it: &&Peer| it.has_replied.0 && !it.has_refused && !it.is_suspected();
+        refusing > 0 && refusing > self.peers.iter().filter(replies).count()
     }
 
     /// Starts the next probe interval. Yields each peer to probe, with `true` if the peer has just become suspected.
@@ -273,6 +291,21 @@ mod tests {
     use cluster::Rng;
 
     use super::*;
+
+    #[test]
+    fn node_is_excluded_while_more_peers_refuse_it_than_reply() {
+        let n = NodeId::new;
+        let mut peers = Peers::new(n(1), &Members::first(4).unwrap(), &Config::default());
+        assert!(!peers.is_excluded(), "silent peers may be down");
+        peers.on_refused(n(2));
+        assert!(peers.is_excluded());
+        peers.answered(n(3));
+        assert!(!peers.is_excluded(), "the list of n2 may be mistyped");
+        peers.on_refused(n(4));
+        assert!(peers.is_excluded());
+        peers.answered(n(2));
+        assert!(!peers.is_excluded());
+    }
 
     #[test]
     fn about_one_percent_of_replies_exceed_the_p99_estimate() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::NodeId;
+use cluster::{Access, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Guarantee;
@@ -107,6 +107,22 @@ pub enum Request {
 }
 
 impl Request {
+    pub(crate) fn access(&self) -> Access {
+        match self {
+            Self::Get { .. }
+            | Self::Read { .. }
+            | Self::List { .. }
+            | Self::Status
+            | Self::Usage
+            | Self::Layout { change: None, .. }
+            | Self::Layout { is_preview: true, .. } => Access::Read,
+            Self::Put { .. } | Self::Delete { .. } | Self::Write { .. } | Self::Replace { .. } => {
+                Access::Write
+            }
+            Self::Layout { .. } => Access::Admin,
+        }
+    }
+
     /// Creates a read that uses the store's R.
     pub fn get(key: impl Into<Key>) -> Self {
         Self::Get { key: key.into(), read_quorum: None }

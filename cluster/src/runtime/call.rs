@@ -46,7 +46,7 @@ use crate::{NoAnswer, TooLong};
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CallError {
     /// No node accepted the request before the deadline. The request had no effect, and never will.
-    #[error("no node took the request within {waited:?}; it had no effect{obstacles}")]
+    #[error("no node took the request{}; it had no effect{obstacles}", within(*waited))]
     Unavailable {
         /// The time spent on the call.
         waited: Duration,
@@ -66,6 +66,11 @@ pub enum CallError {
     /// request with an oversized response may have taken effect.
     #[error(transparent)]
     TooLong(#[from] TooLong),
+}
+
+/// Describes the time that a call has waited, unless the call has failed at once.
+fn within(waited: Duration) -> String {
+    if waited < Duration::from_millis(1) { String::new() } else { format!(" within {waited:?}") }
 }
 
 impl CallError {

@@ -422,6 +422,10 @@ impl Admission {
     /// Records that `subject` differs on `peer`, and returns the refusal.
     fn mismatch(&self, peer: NodeId, subject: Subject, own: &str, theirs: &str) -> Refused {
         let (name, remedy) = match subject {
+            Subject::Setting(name @ "nodes") => (
+                name,
+                "correct the options of this node, or add it with `--join` in place of its list",
+            ),
             Subject::Setting(name) => (name, "correct the options of this node"),
             Subject::Lineage => ("lineage", OTHER_CLUSTER),
             Subject::Skips => ("recover --skip", OTHER_SKIPS),

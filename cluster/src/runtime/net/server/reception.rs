@@ -111,8 +111,9 @@ impl Reception {
                 if is_dismissed(id) {
                     declaration = theirs.map_or(Ok(None), |it| self.admission.dismiss(id, it))?;
                 } else {
-                    // The welcome shows an empty peer whether this node has data, which a refusal would not.
-                    if let Some(theirs) = theirs.as_ref().filter(|_| is_empty)
+                    // Unlike a refusal, the welcome lets the peer compare the settings, and shows whether this node has
+                    // data. This node may never connect to that process.
+                    if let Some(theirs) = theirs.as_ref().filter(|_| is_current)
                         && let Err(refusal) = self.admission.compare_settings(id, theirs)
                     {
                         welcome(self.admission.declare(id))?;
