@@ -149,3 +149,21 @@ fn updated_list_after_a_join_keeps_the_node_connected() {
     fleet.stop(4);
     assert!(epoch(&fleet, new, 3) > joined);
 }
+
+#[test]
+fn updated_list_remains_valid_after_the_forgotten_node_is_added_again() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    let four = format!("--nodes {}", fleet.nodes(4));
+    (1..=4).for_each(|id| fleet.start(new, id, &four));
+    let first = epoch(&fleet, new, 4);
+    fleet.until(new, "members forget 4", 0, |_| true);
+    let listed = format!("members --nodes 1={}", fleet.address(1));
+    let fourth = fleet.address(4).to_string();
+    fleet.until(new, &listed, 0, |said| !said.contains(&fourth));
+    fleet.start(new, 1, "");
+    fleet.until(new, &format!("members add 4={fourth}"), 0, |_| true);
+    fleet.until(new, "voters", 0, |said| said.matches("n1, n2, n3, n4").count() == 4);
+    fleet.start(new, 1, "");
+    fleet.stop(4);
+    assert!(epoch(&fleet, new, 3) > first);
+}

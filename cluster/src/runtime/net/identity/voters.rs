@@ -2,6 +2,7 @@
 //!
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
 //! only itself needs no peer. The file `voters` therefore has the ids of the last accepted list, separated by spaces.
+//! The word `updated` and a second list follow if the node has started with [updated voters](are_updated).
 //!
 //! The new list of a node with data is [provisional](Provisional) until the node knows a leader under it. Otherwise, a
 //! minority could get from any list to any other, one id at a time, and a later majority could miss the last epoch.
@@ -25,9 +26,11 @@ const LENGTH_MAX: u64 = 1 << 16;
 
 /// The contents of the file if the previous voters are unknown, but included other nodes.
 const SEVERAL: &str = "several";
+/// The word that precedes the updated voters in the file.
+const UPDATED: &str = "updated";
 
 enum Stored {
-    Ids(Members),
+    Ids { previous: Members, updated: Option<Members> },
     Several,
 }
 
@@ -38,13 +41,22 @@ impl FromStr for Stored {
         if text.trim() == SEVERAL {
             return Ok(Self::Several);
         }
-        let words = text.trim_start_matches('\u{feff}').split_whitespace();
-        let ids =
-            words.map(|it| it.parse().map(NodeId::new).map_err(|_| format!("{it:?} is no id")));
-        Members::new(ids.collect::<Result<Vec<_>, _>>()?)
-            .map(Self::Ids)
-            .map_err(|it| it.to_string())
+        let text = text.trim_start_matches('\u{feff}');
+        Ok(match text.split_once(UPDATED) {
+            Some((old, new)) => Self::Ids { previous: parse(old)?, updated: Some(parse(new)?) },
+            None => Self::Ids { previous: parse(text)?, updated: None },
+        })
     }
+}
+
+fn parse(list: &str) -> Result<Members, String> {
+    let id = |word: &str| word.parse().map(NodeId::new).map_err(|_| format!("{word:?} is no id"));
+    Members::new(list.split_whitespace().map(id).collect::<Result<Vec<_>, _>>()?)
+        .map_err(|it| it.to_string())
+}
+
+fn format(list: &Members) -> String {
+    Vec::from_iter(list.iter().map(|it| it.get().to_string())).join(" ")
 }
 
 /// The facts about a directory that determine whether its previous voters count.
@@ -173,14 +185,29 @@ pub(crate) fn are_updated(
     voters: &Members,
     roster: &RosterFile,
 ) -> Result<bool, DataDirError> {
-    let Some(Stored::Ids(previous)) = data_dir::parse(directory, FILE, LENGTH_MAX)? else {
+    let Some(Stored::Ids { previous, updated }) = data_dir::parse(directory, FILE, LENGTH_MAX)?
+    else {
         return Ok(false);
     };
+    if updated.as_ref() == Some(voters) {
+        return Ok(true);
+    }
     // A node that has never connected has not been part of a change. Its id may be mistyped.
     let forgotten = || previous.iter().filter(|&it| roster.changes.is_forgotten(it));
     let unmet = disk::unmet(directory, difference(voters, &previous).chain(forgotten()).collect())?;
     let is_real = unmet.is_empty() || forgotten().any(|it| !unmet.contains(&it));
     Ok(previous != *voters && has_changed(roster, &previous, voters) && is_real)
+}
+
+/// Records `voters` that [are updated](are_updated), so that they remain valid if a forgotten node is added again.
+pub(crate) fn record_update(directory: &Path, voters: &Members) -> Result<(), DataDirError> {
+    match data_dir::parse(directory, FILE, LENGTH_MAX)? {
+        Some(Stored::Ids { previous, updated }) if updated.as_ref() != Some(voters) => {
+            let text = format!("{} {UPDATED} {}\n", format(&previous), format(voters));
+            data_dir::replace(directory, FILE, &text)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Records `voters` for the next start, or returns the step that must precede this.
@@ -194,13 +221,13 @@ pub(crate) fn replace(
 ) -> Result<Option<Pending>, DataDirError> {
     let is_sole = voters.count() == 1;
     match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored::Ids(previous))
+        Some(Stored::Ids { previous, .. })
             if previous == voters || has_changed(known.roster, previous, voters) =>
         {
             Ok(None)
         }
         _ if known.is_new => store(directory, voters).map(|()| None),
-        Some(stored @ Stored::Ids(previous))
+        Some(stored @ Stored::Ids { previous, .. })
             if !known.corrects(previous, voters) && !is_adjacent(previous, voters) =>
         {
             Err(refusal(directory, stored, voters))
@@ -223,13 +250,14 @@ pub(crate) fn replace(
 }
 
 fn store(directory: &Path, voters: &Members) -> Result<(), DataDirError> {
-    let ids = Vec::from_iter(voters.iter().map(|it| it.get().to_string()));
-    data_dir::replace(directory, FILE, &(ids.join(" ") + "\n"))
+    data_dir::replace(directory, FILE, &(format(voters) + "\n"))
 }
 
 fn refusal(directory: &Path, previous: &Stored, voters: &Members) -> DataDirError {
     let found = match previous {
-        Stored::Ids(ids) => format!("a cluster with the voters {:?}", ids.as_slice()),
+        Stored::Ids { previous: ids, .. } => {
+            format!("a cluster with the voters {:?}", ids.as_slice())
+        }
         Stored::Several => "a cluster with further voters".to_owned(),
     };
     let expected = format!(
@@ -374,7 +402,7 @@ mod tests {
     #[test]
     fn malformed_file_is_named() {
         let directory = tempfile::tempdir().unwrap();
-        for text in ["", "1 x", "1 1"] {
+        for text in ["", "1 x", "1 1", "1 updated"] {
             std::fs::write(directory.path().join(FILE), text).unwrap();
             let error = start(directory.path(), "1", "", 0).unwrap_err();
             assert!(error.to_string().contains(FILE), "{text:?}");

@@ -138,21 +138,25 @@ impl Setup {
         Ok(!self.seeds.is_empty() && (!lists_peers || !has_data || stored()?.is_some()))
     }
 
-    /// Returns `true` if the node's list was brought up to date after a change of the voters. `configured` returns the
+    /// Returns the node's list if it was brought up to date after a change of the voters. `configured` returns the
     /// [configured voters](crate::Node::configured_voters).
-    pub(crate) fn has_updated_voters(
+    pub(crate) fn updated_voters(
         &self,
         configured: &dyn Fn(&Members) -> Option<Members>,
-    ) -> Result<bool, StartError> {
-        let Some(directory) = &self.directory else { return Ok(false) };
-        let Some(file) = RosterFile::read(directory)? else { return Ok(false) };
+    ) -> Result<Option<Members>, StartError> {
+        let Some(directory) = &self.directory else { return Ok(None) };
+        let Some(file) = RosterFile::read(directory)? else { return Ok(None) };
         let Some(voters) = configured(&file.roster().members(Some(self.here))?) else {
-            return Ok(false);
+            return Ok(None);
         };
-        Ok(voters::are_updated(directory, &voters, &file)?)
+        Ok(voters::are_updated(directory, &voters, &file)?.then_some(voters))
     }
 
-    pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
+    pub(crate) fn prepare(
+        mut self,
+        protocol: Box<dyn Protocol>,
+        updated_voters: Option<&Members>,
+    ) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
         self.check_not_journal()?;
@@ -211,6 +215,9 @@ impl Setup {
                 }
                 None => {}
             }
+        }
+        if let Some((directory, updated)) = directory.zip(updated_voters) {
+            voters::record_update(directory, updated)?;
         }
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);
