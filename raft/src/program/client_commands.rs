@@ -1,15 +1,19 @@
 //! The subcommands that send requests to a running cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
 use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
 use raft::protocol::{Kind, Raft};
-use raft::{Call, CallError, Change, Client, Configuration};
+use raft::{Call, CallError, Change, Client, Configuration, MemberStatus};
 
 use crate::program::map::Map;
+
+/// The time that a voter has for reporting whether it has lost its disk.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn exit(error: &anyhow::Error) -> Exit {
     match error.downcast_ref() {
@@ -189,7 +193,7 @@ impl Members {
             Wish::Demote { node } => self.change(Change::Demote(*node)),
             Wish::Remove { node } => self.change(Change::Remove(*node)),
             Wish::Renew { node } => self.change(Change::Renew(*node)),
-            Wish::Voters { nodes } => self.change(Change::Voters(nodes.iter().copied().collect())),
+            Wish::Voters { nodes } => self.set_voters(nodes),
             Wish::Forget { node } => {
                 self.whom.remove_member::<Raft<Map>, _>(*node, |node, is_listed| {
                     match self.commit(Change::Remove(node)) {
@@ -225,6 +229,18 @@ impl Members {
         self.whom
             .retry(|| self.change(change(id)), is_transient)
             .inspect_err(|_| node.report_unfinished())
+    }
+
+    /// Like `add`, this also renews the voters that run with a new disk.
+    fn set_voters(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let mut configuration = self.commit(Change::Voters(nodes.iter().copied().collect()))?;
+        let client = client(&self.whom)?.with_timeout(STATUS_TIMEOUT.min(self.whom.timeout));
+        for (node, call) in Vec::from_iter(nodes.iter().map(|&it| (it, client.status(it)))) {
+            if call.wait().is_ok_and(|it| it.recognition == MemberStatus::Replaced) {
+                configuration = self.commit(Change::Renew(node))?;
+            }
+        }
+        Ok(say!("{configuration}")?)
     }
 
     fn change(&self, change: Change) -> anyhow::Result<()> {
@@ -263,7 +279,10 @@ fn explain(change: &Change, error: &CallError) -> Option<String> {
             | Change::Replace { new: node, .. },
             NotCaughtUp,
         ) => format!("{node} and a majority of the voters must respond (see `status`)"),
-        (_, NotCaughtUp) => "start or remove the stopped voters first (see `status`)".to_owned(),
+        (_, NotCaughtUp) => {
+            "start or remove the stopped voters, and renew the replaced ones first (see `status`)"
+                .to_owned()
+        }
         _ => return None,
     })
 }

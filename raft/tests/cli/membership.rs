@@ -36,7 +36,8 @@ fn every_membership_change_succeeds_while_the_cluster_serves() {
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     refused(&nodes, &["promote", "4"], "(use `members add`): there is no such member");
     refused(&nodes, &["add-learner", "2"], "n2 is a voter (use `members demote`)");
-    refused(&nodes, &["replace", "9", "4"], "n9 must be a voter");
+    refused(&nodes, &["replace", "9", "4"], "n9 is not a node of this cluster");
+    refused(&nodes, &["replace", "4", "4"], "n4 must be a voter");
     granted(&nodes, &["add-learner", "4"], "voters=(1 2 3) learners=(4)");
     answers(nodes.fronts[3], &["GET", "sky"], "blue");
     eventually("`status` shows no learner", || {
@@ -60,9 +61,27 @@ fn every_membership_change_succeeds_while_the_cluster_serves() {
     nodes.boot(1);
     granted(&nodes, &["renew", "2"], "voters=(1 2 3 4)");
     answers(nodes.fronts[1], &["GET", "sky"], "grey");
-    // The renewed node counts: with another node down, all three remaining voters are needed.
+    nodes.kill(3);
+    std::fs::remove_dir_all(nodes.data(3)).expect("remove");
+    nodes.boot(3);
+    eventually("`status` shows no replaced node", || nodes.ask(&["status"]).1.find("replaced"));
+    granted(&nodes, &["voters", "1,2,3,4"], "voters=(1 2 3 4)");
+    // The renewed nodes count: with another node down, all three remaining voters are needed.
     nodes.kill(2);
     answers(nodes.fronts[1], &["SET", "sky", "red"], "+OK");
+}
+
+#[test]
+fn completed_replacement_can_be_repeated_after_the_old_node_is_forgotten() {
+    let nodes = Nodes::start_each(4, |_| vec!["--voters".into(), "1,2,3".into()]);
+    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    for wish in [&["replace", "3", "4"][..], &["forget", "3"], &["replace", "3", "4"]] {
+        let (is_granted, said) = eventually("the voters do not catch up", || {
+            let result = nodes.ask(&[&["members"], wish].concat());
+            Some(result).filter(|(_, said)| !said.contains("reachable and caught up"))
+        });
+        assert!(is_granted && without_disks(&said).contains("voters=(1 2 4)"), "{wish:?}: {said}");
+    }
 }
 
 /// Each command starts at a random node. With twelve commands, at least one starts at the hung node in 99 % of runs.
