@@ -69,7 +69,8 @@ pub enum CallError {
 }
 
 /// Describes the time that a call has waited, unless the call has failed at once.
-fn within(waited: Duration) -> String {
+#[doc(hidden)]
+pub fn within(waited: Duration) -> String {
     if waited < Duration::from_millis(1) { String::new() } else { format!(" within {waited:?}") }
 }
 

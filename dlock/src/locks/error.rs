@@ -14,7 +14,7 @@ pub enum LockError {
     #[error(transparent)]
     Refused(Error),
     /// No node accepted the request, or a read received no reply. The request had no effect and will have none later.
-    #[error("no node took the request within {waited:?}; it had no effect{obstacles}")]
+    #[error("no node took the request{}; it had no effect{obstacles}", cluster::call::within(*waited))]
     Unavailable {
         /// The time spent retrying.
         waited: Duration,

@@ -185,7 +185,8 @@ fn unserved(waited: Duration, obstacles: &ConnectionErrors) -> String {
             format!("the call was refused{obstacles}; nothing was done")
         }
         None => {
-            format!("no node could serve the call within {waited:?}; nothing was done{obstacles}")
+            let within = cluster::call::within(waited);
+            format!("no node could serve the call{within}; nothing was done{obstacles}")
         }
     }
 }

@@ -59,7 +59,7 @@ pub(super) fn on_member_status(group: &str, node: NodeId, recognition: MemberSta
             info!(target: "raft", group, %node, "waiting for contact with all initial voters");
         }
         MemberStatus::Replaced => {
-            warn!(target: "raft", group, %node, "has lost its disk: no vote until it is renewed; if a restored cluster has no leader, empty all directories and repeat each step of the restore");
+            warn!(target: "raft", group, %node, "has lost its disk: no vote until it is renewed; if there is no leader after `recover`, repeat it without this node; after `restore`, repeat each step with empty directories");
         }
     }
 }

@@ -54,14 +54,14 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     }
     say!("{} knows term {}", survey.node, survey.term)?;
     say!("its log ends at i{index}@t{term}")?;
-    say!("known to be committed: {}", survey.committed)?;
+    say!("known to be committed: {}, where its snapshot ends", survey.committed)?;
     say!("its configuration is {} ({})", survey.configuration, survey.configured_at)?;
     if let Some(configuration) = gone_on? {
         say!("from now on with {configuration}")?;
         say!("start these nodes, and then add machines with empty directories and `--join`")?;
     } else if !survey.votes_here() {
         say!(
-            "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"
+            "its disk has no vote in that configuration: omit it from --survivors, unless it is a learner or has the latest log"
         )?;
     }
     Ok(())
