@@ -140,8 +140,8 @@ impl Router {
     }
 
     fn request(&mut self, env: &mut Env, id: RequestId, body: Request) {
-        if body.access() == Access::Write && env.peers.is_excluded() {
-            return env.out.respond_now(id, Err(Error::Unavailable { live: 0, needed: 1 }));
+        if body.access() == Access::Write && env.is_excluded() {
+            return env.out.respond_now(id, Err(Error::EXCLUDED));
         }
         let write = |value| Change::Write { value, condition: None, time_to_live: None };
         let level = |quorum: Option<usize>| quorum.map(Level::Replicas);

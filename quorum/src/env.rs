@@ -372,8 +372,16 @@ impl Common {
         counted >= needed
     }
 
+    /// Returns `true` if the node must reject writes. See [`Peers::is_excluded`].
+    pub(crate) fn is_excluded(&self) -> bool {
+        self.peers.is_excluded(|| self.layouts.current.nodes().into_iter().collect())
+    }
+
     /// Returns the percentage of the ring, rounded down, for which this node has both a read and a write quorum.
     pub(crate) fn available_percent(&self) -> u64 {
+        if self.is_excluded() {
+            return 0;
+        }
         let mut holders = self.layouts.current.nodes();
         holders.extend(self.layouts.next.iter().flat_map(Layout::nodes));
         let is_reached = |node| self.counts_on(node) && self.peers.has_replied(node);

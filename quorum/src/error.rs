@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub enum Error {
     /// Too few of the key's replicas are believed live, or too few [agree on the time](Self::is_clock_drift). The error
     /// is returned without waiting for the timeout. Nothing was written.
+    ///
+    /// A node that may have been removed from the store rejects writes with a `needed` of `u32::MAX`.
     #[error("{}; nothing was written", unavailable(*live, *needed))]
     Unavailable {
         /// The number of replicas that the coordinator believes live. If enough are live but some are rebuilding, this
@@ -86,7 +88,14 @@ pub enum ErrorKind {
     ReservedKey,
 }
 
+/// The reason for [`Error::EXCLUDED`].
+pub(crate) const EXCLUDED: &str = "the node rejects writes, because a peer does not list it and no majority replies: stop the \
+    node if it was removed or replaced, or correct the peer's `--nodes`";
+
 fn unavailable(live: usize, needed: usize) -> String {
+    if (Error::Unavailable { live, needed }) == Error::EXCLUDED {
+        return EXCLUDED.to_owned();
+    }
     if live < needed {
         return format!("{live} of the key's replicas are live, {needed} are needed");
     }
@@ -103,6 +112,9 @@ fn too_large(bytes: usize, limit: usize) -> String {
 }
 
 impl Error {
+    /// The error of a node that may have been removed. No key has this many replicas.
+    pub(crate) const EXCLUDED: Self = Self::Unavailable { live: 0, needed: u32::MAX as usize };
+
     /// The encoding of [`ErrorKind::ReservedKey`]. An entry that is too large has at least one byte.
     pub(crate) const RESERVED_KEY: Self = Self::TooLarge { bytes: 0, limit: 0 };
 

@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::coordinator::hints::Hints;
 use crate::dispatch::Router;
 use crate::env::{Common, Env, Out};
+use crate::error::EXCLUDED;
 use crate::layout::Layouts;
 use crate::layout::ring::Ring;
 use crate::message::Message;
@@ -157,8 +158,8 @@ impl Node for Replica {
         self.parts.handle(&mut Env { common: &mut self.common, now, out }, input);
     }
 
-    fn on_refused(&mut self, _: Now, peer: NodeId, _: &mut Out) {
-        self.common.peers.on_refused(peer);
+    fn on_refused(&mut self, _: Now, peer: NodeId, is_unlisted: bool, _: &mut Out) {
+        self.common.peers.on_refused(peer, is_unlisted);
         self.parts.rebuilder.on_refused(peer);
     }
 
@@ -180,11 +181,9 @@ impl Node for Replica {
 
     fn problem(&self) -> Option<String> {
         let conflict = self.parts.layout.layout_conflict(&self.common);
-        conflict.or_else(|| self.parts.rebuilder.rebuild_obstacle(&self.common)).or_else(|| {
-            let advice = "the peers refuse this node, so it accepts no writes: stop it if it was removed or replaced, \
-                or correct the options";
-            self.common.peers.is_excluded().then(|| advice.to_owned())
-        })
+        conflict
+            .or_else(|| self.parts.rebuilder.rebuild_obstacle(&self.common))
+            .or_else(|| self.common.is_excluded().then(|| EXCLUDED.to_owned()))
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {

@@ -11,6 +11,7 @@
 //! A peer that replies to probes may still be slow to receive large messages. Hint replay therefore backs off until the
 //! peer has acknowledged the whole previous batch, which may still be in transit.
 
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -28,8 +29,9 @@ struct Peer {
     /// Whether the peer has sent no reply since the last probe.
     awaited: bool,
     has_replied: Unhashed<bool>,
-    /// Whether the peer's server has [refused](cluster::Node::on_refused) this node since the peer's last reply.
-    has_refused: bool,
+    /// Whether the peer's server has [refused](cluster::Node::on_refused) the latest connection, because it does not list
+    /// this node.
+    excludes: bool,
     /// The number of consecutive probe intervals without a reply.
     misses: u32,
     /// The number of misses after which the peer is suspected. At least 1.
@@ -94,7 +96,7 @@ impl Peers {
             misses_max: misses_max(id),
             awaited: false,
             has_replied: Unhashed(false),
-            has_refused: false,
+            excludes: false,
             misses: 0,
             is_rebuilding: false,
             lags: false,
@@ -201,23 +203,28 @@ impl Peers {
         let was_suspected = peer.is_suspected();
         peer.awaited = false;
         peer.has_replied = Unhashed(true);
-        peer.has_refused = false;
+        peer.excludes = false;
         peer.misses = 0;
         was_suspected
     }
 
-    pub(crate) fn on_refused(&mut self, node: NodeId) {
+    pub(crate) fn on_refused(&mut self, node: NodeId, is_unlisted: bool) {
         if let Some(index) = self.index_of(node) {
-            self.peers[index].has_refused = true;
+            self.peers[index].excludes = is_unlisted;
         }
     }
 
-    /// Returns `true` if more peers refuse this node than reply to it, as after its removal or replacement. The store
-    /// would never receive a write that only this node has acknowledged.
-    pub(crate) fn is_excluded(&self) -> bool {
-        let refusing = self.peers.iter().filter(|it| it.has_refused).count();
-        let replies = |it: &&Peer| it.has_replied.0 && !it.has_refused && !it.is_suspected();
-        refusing > 0 && refusing > self.peers.iter().filter(replies).count()
+    /// Returns `true` if this node may have been removed or replaced: one of the `holders` of data does not list it, and
+    /// no majority of them replies. The store would then never receive a write that this node has acknowledged.
+    pub(crate) fn is_excluded(&self, holders: impl FnOnce() -> BTreeSet<NodeId>) -> bool {
+        if self.peers.iter().all(|it| !it.excludes) {
+            return false;
+        }
+        let holders = holders();
+        let peers = || self.peers.iter().filter(|it| holders.contains(&it.id));
+        let replying = peers().filter(|it| it.has_replied.0 && !it.excludes && !it.is_suspected());
+        let accepting = replying.count() + usize::from(holders.contains(&self.own));
+        peers().any(|it| it.excludes) && 2 * accepting <= holders.len()
     }
 
     /// Starts the next probe interval. Yields each peer to probe, with `true` if the peer has just become suspected.
@@ -293,18 +300,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_is_excluded_while_more_peers_refuse_it_than_reply() {
-        let n = NodeId::new;
-        let mut peers = Peers::new(n(1), &Members::first(4).unwrap(), &Config::default());
-        assert!(!peers.is_excluded(), "silent peers may be down");
-        peers.on_refused(n(2));
-        assert!(peers.is_excluded());
-        peers.answered(n(3));
-        assert!(!peers.is_excluded(), "the list of n2 may be mistyped");
-        peers.on_refused(n(4));
-        assert!(peers.is_excluded());
-        peers.answered(n(2));
-        assert!(!peers.is_excluded());
+    fn node_is_excluded_while_a_holder_does_not_list_it_and_no_majority_replies() {
+        // Each peer `r`eplies, is `s`ilent, does `n`ot list the node, or has stopped since (`x`). The last one is a spare.
+        for (states, is_excluded) in [
+            ("nsssr", true),
+            ("nrssr", true),
+            ("nrrss", false),
+            ("sssss", false),
+            ("ssssn", false),
+            ("xxsss", false),
+        ] {
+            let mut peers =
+                Peers::new(NodeId::new(1), &Members::first(6).unwrap(), &Config::default());
+            for (node, state) in (2..).map(NodeId::new).zip(states.chars()) {
+                match state {
+                    'r' => _ = peers.answered(node),
+                    'n' => peers.on_refused(node, true),
+                    'x' => [true, false].into_iter().for_each(|it| peers.on_refused(node, it)),
+                    _ => {}
+                }
+            }
+            assert_eq!(
+                peers.is_excluded(|| (1..=5).map(NodeId::new).collect()),
+                is_excluded,
+                "{states}"
+            );
+        }
     }
 
     #[test]

@@ -24,7 +24,8 @@ impl Router {
     ) -> Result<(Common, Self), CorruptRecords> {
         let corrupt =
             |position, problem: String| CorruptRecords { node: boot.id, position, problem };
-        let mut common = Common::new(config, &boot).map_err(|problem| corrupt(0, problem))?;
+        let unfit = |problem| corrupt(CorruptRecords::CONFIGURATION, problem);
+        let mut common = Common::new(config, &boot).map_err(unfit)?;
         let Boot { now, seed, records, .. } = boot;
         // Add jitter, so that nodes that boot together do not probe in lockstep.
         let jitter = Rng::from_seed(seed).span(Duration::ZERO..=config.probe_interval());
@@ -47,6 +48,14 @@ impl Router {
             Some(first) => return Err(corrupt(0, format!("{first:?} before any boot"))),
         }
         for (position, record) in records.into_iter().enumerate() {
+            if let Record::Spilled { table } = record
+                && node.replica.storage().spilled().is_none()
+            {
+                return Err(unfit(format!(
+                    "expected table {table:x}, but on-disk storage is not enabled; correct the options, so that they \
+                     include `--disk-storage` or `Config::with_tables`"
+                )));
+            }
             node.restore(env, record).map_err(|problem| corrupt(position, problem))?;
         }
         node.rebuilder.rebuild_table(env, &node.replica, is_table_lost);
@@ -98,12 +107,6 @@ impl Router {
             | Record::Promised { key, .. }
             | Record::Inherited { key, .. } => env.check_place(key, env.id)?,
             Record::Hinted { to, key, .. } => env.check_place(key, *to)?,
-            Record::Spilled { table } if self.replica.storage().spilled().is_none() => {
-                return Err(format!(
-                    "expected table {table:x}, but on-disk storage is not enabled; correct the options, so that they \
-                     include `--disk-storage` or `Config::with_tables`"
-                ));
-            }
             _ => {}
         }
         match record {

@@ -28,6 +28,10 @@ pub const LAST_TERM: &str = "last term";
 #[doc(hidden)]
 pub const COMMITTED: &str = "committed";
 
+/// The name of the gauge that is non-zero if a node's own configuration gives it no vote.
+#[doc(hidden)]
+pub const GUEST: &str = "guest";
+
 /// The name of the gauge with the number of voters in a node's configuration.
 #[doc(hidden)]
 pub const VOTERS: &str = "voters";
@@ -152,11 +156,19 @@ pub trait Node: Sized + Send + 'static {
     /// may be called repeatedly, and again after each later boot. The default implementation does nothing.
     fn on_disk_replaced(&mut self, _now: Now, _out: &mut EffectsOf<Self>) {}
 
-    /// Notifies the node that a running `peer` of a cluster with this name does not list it, or has another id.
+    /// Notifies the node that `peer`, of a cluster with this name, has refused it and has not accepted it since.
     ///
     /// An empty node must not take that peer's silence for a failure, and found a cluster without it. A server calls this
-    /// method like [`handle`](Node::handle), after each such refusal. The default implementation does nothing.
-    fn on_refused(&mut self, _now: Now, _peer: NodeId, _out: &mut EffectsOf<Self>) {}
+    /// method like [`handle`](Node::handle), after each failed connection to that peer. `is_unlisted` is `true` if the peer
+    /// has just replied that it does not list this process. The default implementation does nothing.
+    fn on_refused(
+        &mut self,
+        _now: Now,
+        _peer: NodeId,
+        _is_unlisted: bool,
+        _out: &mut EffectsOf<Self>,
+    ) {
+    }
 
     /// Replaces the list of nodes that this node can address. The list always contains this node, and later boots
     /// receive it too.
@@ -329,12 +341,24 @@ pub struct Redirect {
 
 /// The error for a sequence of records that no run of the node could have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("record {position} on the disk of {node}: {problem}")]
+#[error("{}: {problem}", self.subject())]
 pub struct CorruptRecords {
     /// The node that owns the disk.
     pub node: NodeId,
-    /// The zero-based index of the offending record.
+    /// The zero-based index of the offending record, or [`CONFIGURATION`](Self::CONFIGURATION).
     pub position: usize,
     /// A description of the problem, including the expected content.
     pub problem: String,
+}
+
+impl CorruptRecords {
+    /// The position that means that the records are intact, but do not fit the node's configuration.
+    pub const CONFIGURATION: usize = usize::MAX;
+
+    fn subject(&self) -> String {
+        match self.position {
+            Self::CONFIGURATION => format!("the settings of {} do not fit its cluster", self.node),
+            position => format!("record {position} on the disk of {}", self.node),
+        }
+    }
 }

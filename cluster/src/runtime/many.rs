@@ -376,10 +376,16 @@ impl<N: Node> Node for Many<N> {
         }
     }
 
-    fn on_refused(&mut self, now: Now, peer: crate::NodeId, _: &mut EffectsOf<Self>) {
+    fn on_refused(
+        &mut self,
+        now: Now,
+        peer: crate::NodeId,
+        is_unlisted: bool,
+        _: &mut EffectsOf<Self>,
+    ) {
         for place in 0..self.slots.len() {
             let slot = self.touch(place);
-            slot.node.on_refused(now, peer, &mut slot.out);
+            slot.node.on_refused(now, peer, is_unlisted, &mut slot.out);
         }
     }
 

@@ -79,6 +79,29 @@ fn data_moves_to_new_machines_while_the_others_run() {
 }
 
 #[test]
+fn node_rejects_writes_only_while_a_running_member_omits_it() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(QUORUM));
+    let four = format!("--nodes {}", fleet.nodes(4));
+    (1..=4).for_each(|id| fleet.start(new, id, &four));
+    fleet.run(new, "put --quorum 3 sky blue");
+    fleet.stop(4);
+    fleet.run(new, "layout 1,2,3");
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    fleet.start(new, 4, &four);
+    let store =
+        eventually("n4 is down", || Store::connect_to("tests", &fleet.address(4).to_string()).ok());
+    let put = |key: usize| {
+        let request = Request::put(Key::latest(format!("key{key}")), "value").at(Level::One);
+        store.ask_node(NodeId::new(4), request).wait().map(drop).map_err(|it| it.to_string())
+    };
+    let is_rejected = |key| put(key).is_err_and(|it| it.contains("a peer does not list it"));
+    eventually("n4 accepts writes", || (0..16).all(is_rejected).then_some(()));
+    // The list of a peer may be mistyped, so stopping that peer must end the refusal.
+    (1..=3).for_each(|id| fleet.stop(id));
+    eventually("n4 keeps rejecting writes", || (0..16).find_map(|key| put(key).ok()));
+}
+
+#[test]
 fn leaving_node_delivers_its_hints_before_it_is_forgotten() {
     let (mut fleet, new) = (Fleet::reserve(), Path::new(QUORUM));
     (1..=3).for_each(|id| fleet.start(new, id, ""));

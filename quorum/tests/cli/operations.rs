@@ -44,7 +44,8 @@ fn node_with_a_mismatched_setting_exits_and_reports_both_values() {
     nodes.start_with(3, "--read-quorum 1 --write-quorum 3");
     let (status, log) = nodes.exit(3);
     let error = "read-quorum is 1, which can miss data that was written with write-quorum 2";
-    assert!(!status.success() && log.contains(error), "{status}: {log}");
+    assert!(status.code() == Some(2) && log.contains(error), "{status}: {log}");
+    assert!(!log.contains("on the disk"), "{log}");
     // A different name for the same level is accepted.
     nodes.start_with(3, "--write-quorum quorum");
     nodes.expect_ready(3, "200");

@@ -4,8 +4,10 @@ use std::error::Error;
 
 use super::Failure;
 use crate::runtime::call::{CallError, ConnectionErrors};
+use crate::runtime::net::process::NodeDown;
 use crate::runtime::net::{RosterError, StartError};
-use crate::{InvalidConfig, TooLong};
+use crate::runtime::threads::Refusal;
+use crate::{CorruptRecords, InvalidConfig, TooLong};
 
 /// The exit code of a failed command.
 ///
@@ -74,6 +76,10 @@ impl Exit {
             match (error.downcast_ref(), error.downcast_ref()) {
                 (Some(Failure::Invalid(_) | Failure::Tls(_)), _)
                 | (Some(Failure::Start(StartError::Invalid(_))), _) => Some(Self::Usage),
+                (
+                    Some(Failure::Fallen(NodeDown::Down { refusal: Refusal::Records(it), .. })),
+                    _,
+                ) if it.position == CorruptRecords::CONFIGURATION => Some(Self::Usage),
                 (_, Some(Unhealthy::Refused)) => Some(Self::Refused),
                 (_, Some(Unhealthy::Silent)) => Some(Self::Unavailable),
                 _ => error.is::<InvalidConfig>().then_some(Self::Usage),

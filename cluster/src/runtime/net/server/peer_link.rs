@@ -219,13 +219,12 @@ impl ConnectorEvents for PeerLink {
     fn closed(&self, _: &Destination, broken: &ConnectionError) {
         *lock(&self.connection) = None;
         *lock(&self.mark) = None;
-        let objects = matches!(
-            broken,
-            ConnectionError::Refused(Refused { reason: Reason::Stranger | Reason::Address, .. })
-        );
+        let is_for = |reason| matches!(broken, ConnectionError::Refused(it) if it.reason == reason);
+        let is_unlisted = is_for(Reason::Stranger);
+        let objects = is_unlisted || is_for(Reason::Address);
         self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
         if self.admission.has_objection(self.to) && !Planted::ambient().is(Bug::FoundsUnasked) {
-            (self.tell)(News::Refused(self.to));
+            (self.tell)(News::Refused { peer: self.to, is_unlisted });
         }
     }
 

@@ -18,7 +18,7 @@ use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RECOVERING_FILE;
 use crate::net::transport::context::NetContext;
-use crate::{LAST_INDEX, LAST_TERM, NodeId, VOTERS};
+use crate::{DISK_REPLACED, GUEST, LAST_INDEX, LAST_TERM, NodeId, VOTERS};
 
 /// The number of times that a round asks the addresses that it has learned so far.
 const HOPS: usize = 3;
@@ -133,9 +133,15 @@ fn first_serving(
     let mut gauges = fetch_gauges(&running)?;
     let logs = running.into_iter().enumerate();
     let logs = logs.map(|(index, at)| (at, gauges.remove(&index).unwrap_or_default()));
-    let logs = BTreeMap::from_iter(logs.filter(|it| gauge(&it.1, LAST_INDEX) != Some(0)));
+    let logs = BTreeMap::from_iter(logs.filter(|it| may_vote(&it.1)));
     let rival = logs.keys().find(|&at| !is_listed(own, at) && may_serve(&replies[at], &logs));
     Ok(rival.map(Address::to_string))
+}
+
+/// Returns `false` for an empty node, a replacement without a vote, a learner, and a spare that knows of its removal.
+fn may_vote(gauges: &Gauges) -> bool {
+    gauge(gauges, LAST_INDEX) != Some(0)
+        && [GUEST, DISK_REPLACED].iter().all(|it| gauge(gauges, it).unwrap_or(0) == 0)
 }
 
 fn gauge(gauges: &Gauges, name: &str) -> Option<u64> {
@@ -153,7 +159,7 @@ fn has_replied(id: NodeId, own: &Roster, replies: &BTreeMap<Address, Roster>) ->
 }
 
 /// Returns `true` if enough nodes of `roster` run with `logs` for a majority of the voters. Those nodes may include
-/// survivors and spares. The latest log has the number of voters, because a spare receives no further changes.
+/// survivors. The latest log has the number of voters, because a removed node receives no further changes.
 fn may_serve(roster: &Roster, logs: &BTreeMap<Address, Gauges>) -> bool {
     let running = Vec::from_iter(roster.nodes().filter_map(|it| logs.get(&it.1)));
     let latest = running.iter().max_by_key(|it| (gauge(it, LAST_TERM), gauge(it, LAST_INDEX)));
@@ -191,6 +197,15 @@ mod tests {
         first_serving(&roster(survivors), &replies, |_| Ok(gauges.enumerate().collect()))
             .unwrap()
             .is_some()
+    }
+
+    #[test]
+    fn node_may_vote_unless_its_gauges_show_otherwise() {
+        assert!(may_vote(&Gauges::new()), "the node has not replied, or runs an earlier release");
+        for (name, votes, abstains) in [(LAST_INDEX, 1, 0), (GUEST, 0, 1), (DISK_REPLACED, 0, 1)] {
+            let found = [votes, abstains].map(|it| may_vote(&vec![(name.to_owned(), it)]));
+            assert_eq!(found, [true, false], "{name}");
+        }
     }
 
     #[test]
