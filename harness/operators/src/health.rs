@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::clients;
+use crate::procedures::ALERT;
 use crate::program::Program;
 use crate::site::{GLANCE, HostId, Id, SECOND, Site, wait};
 
@@ -30,11 +31,16 @@ pub(crate) fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
         Program::Raft | Program::Dlock => site.metric(host, "cluster_voters").map(|it| it as usize),
         Program::Bully => Some(table(site, host, "voters").get(&id)?.split(", ").count()),
         Program::Quorum => {
-            let holds = |row: &&String| row.split_whitespace().nth(1) != Some("0");
-            let count = table(site, host, "layout").values().filter(holds).count();
+            let count = holders(site, host).len();
             (site.metric(host, "cluster_layout_changes")? == 0).then_some(count)
         }
     }
+}
+
+/// Returns the nodes that hold data of `quorum`, according to the node on `host`.
+fn holders(site: &Site, host: HostId) -> Vec<Id> {
+    let holds = |(_, row): &(Id, String)| row.split_whitespace().nth(1) != Some("0");
+    table(site, host, "layout").into_iter().filter(holds).map(|it| it.0).collect()
 }
 
 /// Checks that the members do not keep replacing their connections, as they do if two processes use one id.
@@ -53,6 +59,12 @@ pub(crate) fn check_steady(site: &Site) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+/// Returns `true` if `status` succeeds, once the nodes have had time to notice a missing majority.
+pub(crate) fn serves(site: &Site) -> bool {
+    platform::thread::sleep(ALERT);
+    wait(&site.spawn_client("status --timeout 1s", &site.contacts(0))).is_success()
 }
 
 /// A node with a waiting candidate is not ready until its election ends, and the applications keep campaigning.
@@ -94,5 +106,11 @@ pub(crate) fn check_members(site: &Site) -> Result<(), String> {
             ));
         }
     }
-    Ok(())
+    // Without a roster, nothing keeps the lists from omitting an active node.
+    let host = members.values().copied().next().unwrap_or_default();
+    let has_unlisted = match site.program {
+        Program::Quorum => !holders(site, host).iter().eq(members.keys()),
+        _ => site.metric(host, "cluster_unlisted_nodes").is_some_and(|it| it > 0),
+    };
+    if has_unlisted { Err("an unlisted node votes or holds data".to_owned()) } else { Ok(()) }
 }

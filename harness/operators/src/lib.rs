@@ -29,6 +29,7 @@ mod report;
 mod run;
 mod settings;
 mod site;
+mod situation;
 mod socket;
 mod tables;
 mod telemetry;

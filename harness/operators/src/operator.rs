@@ -8,6 +8,7 @@ use machines::{Exit, Tree};
 use platform::thread::sleep;
 
 use crate::certificates::ROLES;
+use crate::health;
 use crate::plan::Mistake;
 use crate::site::{DATA, GLANCE, HostId, SECOND, Site, WITHOUT, wait};
 use crate::typing::mistype;
@@ -32,11 +33,23 @@ pub(crate) struct Operator {
     pub(crate) has_erred: bool,
     /// Whether the procedure is about to end, so that the mistake happens at its next occasion.
     pub(crate) is_hurried: bool,
+    /// Whether the procedure may need a node that its [situation](crate::situation) has made unavailable.
+    pub(crate) may_stall: bool,
+    /// Whether only this operator's commands can interrupt the service.
+    pub(crate) watches_service: bool,
 }
 
 impl Operator {
     pub(crate) fn new(site: &Arc<Site>, rng: Rng, mistake: Option<Mistake>) -> Self {
-        Self { site: Arc::clone(site), rng, mistake, has_erred: false, is_hurried: false }
+        Self {
+            site: Arc::clone(site),
+            rng,
+            mistake,
+            has_erred: false,
+            is_hurried: false,
+            may_stall: false,
+            watches_service: false,
+        }
     }
 
     /// Returns an operator for a preparatory procedure, in which the same mistake can occur independently.
@@ -104,6 +117,15 @@ impl Operator {
         if self.slips(Mistake::Interrupt, "the next command is interrupted") {
             self.interrupted(host, command);
         }
+        let has_served = self.watches_service && host == 0 && health::serves(&self.site);
+        let result = self.repeat_until_known(host, command);
+        if has_served && !(0..3).any(|_| health::serves(&self.site)) {
+            self.site.ledger().fail("a command causes an outage", format!("`{command}`"));
+        }
+        result
+    }
+
+    fn repeat_until_known(&self, host: HostId, command: &str) -> Result<String, Stalled> {
         for _ in 0..5 {
             let outcome = self.site.run(host, command);
             if outcome.is_success() {

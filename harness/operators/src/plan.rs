@@ -9,7 +9,7 @@ use cluster::Rng;
 use cluster::net::Bug;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::step::{Mistake, Procedure, Step};
+pub(crate) use self::step::{Mistake, Procedure, Situation, Step};
 use crate::program::Program;
 
 /// A configuration that survives only some plans.
@@ -40,10 +40,13 @@ impl Plan {
         let deck = deck::of(program, &mut rng);
         cards.extend((0..rng.below(3)).map(|_| deck[rng.index(deck.len())]));
         rng.shuffle(&mut cards);
-        let steps = Vec::from_iter(cards.into_iter().map(|card| Step::draw(card, &mut rng)));
+        // A roster overrides the lists, and most other procedures create one.
+        cards.sort_by_key(|card| card.0 != Procedure::Relist);
+        let steps =
+            Vec::from_iter(cards.into_iter().map(|card| Step::draw(program, card, &mut rng)));
         let rarity = match program {
             Program::Quorum if steps.iter().all(Step::keeps_disks) => Some(Rarity::SingleCopy),
-            Program::Raft if steps.iter().all(|it| !it.has_faults) => Some(Rarity::SoleFounder),
+            Program::Raft if steps.iter().all(Step::is_undisturbed) => Some(Rarity::SoleFounder),
             _ => None,
         };
         Self { program, seed, steps, rarity: rarity.filter(|_| rng.below(3) == 0), bug: None }
@@ -55,13 +58,14 @@ impl Plan {
         Self { bug, ..self }
     }
 
-    /// Returns the plans that lack one step, one mistake or the faults of one step.
+    /// Returns the plans that lack one step, or its faults, situation or mistake.
     pub(crate) fn simpler(&self) -> Vec<Self> {
         let mut plans = Vec::new();
         for (index, &step) in self.steps.iter().enumerate() {
             let variants = [
                 None,
                 Some(Step { has_faults: false, ..step }),
+                Some(Step { situation: None, ..step }),
                 Some(Step { mistake: None, ..step }),
             ];
             for variant in variants.into_iter().filter(|variant| *variant != Some(step)) {
@@ -75,12 +79,13 @@ impl Plan {
     }
 }
 
-/// Lists the procedures with their mistakes, as in `Add, Restore+Interrupt`.
+/// Lists the procedures with their mistakes and situations, as in `Add/Down, Restore+Interrupt`.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let describe = |step: &Step| {
             let mistake = step.mistake.map(|it| format!("+{it:?}")).unwrap_or_default();
-            format!("{:?}{mistake}", step.procedure)
+            let situation = step.situation.map(|it| format!("/{it:?}")).unwrap_or_default();
+            format!("{:?}{mistake}{situation}", step.procedure)
         };
         f.write_str(&Vec::from_iter(self.steps.iter().map(describe)).join(", "))?;
         self.rarity.iter().try_for_each(|it| write!(f, " with {it:?}"))

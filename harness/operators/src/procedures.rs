@@ -5,12 +5,13 @@ mod excision;
 mod former;
 mod machines;
 mod recovery;
+mod relisting;
 mod restarts;
 mod roles;
 mod routine;
 
 pub(crate) use self::former::switch_on;
-pub(crate) use self::machines::ALERT;
+pub(crate) use self::machines::{ALERT, add_spare, lose, renew};
 pub(crate) use self::restarts::found;
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled};
@@ -30,8 +31,12 @@ pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> R
         Procedure::Rebalance => roles::rebalance(operator),
         Procedure::Damage => damage::replace_damaged(operator),
         Procedure::Routine => routine::perform(operator),
-        Procedure::Excise | Procedure::Restore | Procedure::Recover | Procedure::Recreate => {
-            unreachable!("these stop the cluster")
+        Procedure::Relist
+        | Procedure::Excise
+        | Procedure::Restore
+        | Procedure::Recover
+        | Procedure::Recreate => {
+            unreachable!("these may stop the cluster")
         }
     }
 }
@@ -47,7 +52,9 @@ pub(crate) fn perform(
         }
         // The ids in the list of `bully` are its initial voters, which may have left.
         Procedure::Readdress
-            if operator.is_careful() && operator.site.program != Program::Bully =>
+            if operator.is_careful()
+                && !operator.may_stall
+                && operator.site.program != Program::Bully =>
         {
             match operator.rng.clone().fork(0).below(2) {
                 0 => restarts::readdress_all(operator, clients),
@@ -63,6 +70,7 @@ pub(crate) fn perform(
             operator.site.state().is_distinct = !operator.has_erred;
             Ok(())
         }
+        Procedure::Relist => relisting::relist(operator),
         Procedure::Recover => recovery::recover(operator, clients),
         Procedure::Excise => excision::excise(operator, clients),
         _ => perform_online(operator, procedure),

@@ -150,8 +150,17 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
         // The node has stored a mistyped address. The next round removes the option again.
         return site.start(host, &format!("{line} --listen 0.0.0.0:{port}"));
     }
+    if advises("these ids among the nodes")
+        && let Some(earlier) =
+            site.host(host, |it| it.earlier_lines.iter().rfind(|it| **it != line).cloned())
+    {
+        // The updated list of `bully` has a node that joined while this node was down.
+        site.start(host, &earlier);
+        return site.host(host, |it| it.right_line = earlier);
+    }
     // An empty node needs enough of the current members in each `--datacentre`.
-    let is_outdated = advises("correct the options") && advises("the nodes of");
+    let is_outdated = advises("correct the options") && advises("the nodes of")
+        || advises("in place of its list") && !site.is_common_list(&line);
     let line = if must_empty || is_outdated || line.is_empty() {
         site.joining_line(id, host)
     } else {
@@ -211,7 +220,7 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
         site.run(0, &format!("layout {}", site.member_ids()));
     }
     // The nodes log a warning that names a voter without an address.
-    let voters = site.state().restored_voters.clone();
+    let voters = site.state().unlisted_voters.clone();
     voters
         .iter()
         .filter(|id| !wanted.contains_key(id))

@@ -14,6 +14,7 @@ use crate::operator::Operator;
 use crate::plan::{Mistake, Plan, Procedure, Step};
 use crate::report::Report;
 use crate::site::{DATA, GLANCE, SECOND, Site};
+use crate::situation::Bystander;
 use crate::{acceptance, faults, health, procedures, repair};
 
 /// Separates the choices of the acceptance tests from those of the plan.
@@ -121,6 +122,8 @@ fn keep_copies(site: &Site) {
 fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool, Failure> {
     site.note(format_args!("# procedure: {:?}", step.procedure));
     let mut rng = Rng::from_seed(step.seed);
+    let bystander = step.situation.map(|it| Bystander::new(site, it, rng.fork(3)));
+    let bystander = bystander.transpose().map_err(stalled)?;
     let mut operator = Operator::new(site, rng.fork(0), step.mistake);
     let (struck, own) = (Arc::clone(site), rng.fork(1));
     let nemesis = step.has_faults.then(|| spawn(move || faults::strike(&struck, own)));
@@ -138,13 +141,18 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool,
         })),
         _ => None,
     };
+    let is_alone = nemesis.is_none() && colleague.is_none();
+    operator.may_stall = bystander.as_ref().is_some_and(|it| it.may_block(step.procedure));
+    // Electors lead only while they have candidates.
+    operator.watches_service =
+        is_alone && bystander.is_some() && !site.options.contains("--candidates");
     let result = procedures::perform(&mut operator, step.procedure, clients);
+    nemesis.into_iter().chain(colleague).for_each(join);
+    let result = result.and(bystander.map_or(Ok(()), Bystander::dismiss));
     if step.mistake == Some(Mistake::SwitchOn) && result.is_ok() {
         procedures::switch_on(&mut operator, step.procedure)?;
     }
-    let is_clean = !operator.has_erred && nemesis.is_none() && colleague.is_none();
-    nemesis.into_iter().chain(colleague).for_each(join);
-    if is_clean {
+    if is_alone && !operator.has_erred && (result.is_ok() || !operator.may_stall) {
         result.map_err(stalled)?;
         let settled = (0..10).fold(health::check(site), |it, _| {
             it.or_else(|_| {

@@ -79,8 +79,8 @@ pub(crate) struct State {
     pub(crate) has_rack: bool,
     /// The addresses that a command or a node itself has given for each node.
     pub(crate) announced: BTreeSet<(Id, String)>,
-    /// The ids that a restore has made voters, and that may have been mistyped.
-    pub(crate) restored_voters: BTreeSet<Id>,
+    /// The ids that may vote without an address, because a restore has mistyped them or the lists omit them.
+    pub(crate) unlisted_voters: BTreeSet<Id>,
     /// The nodes that a command has moved.
     pub(crate) moved: BTreeSet<Id>,
     /// Every message with which a node has exited.
@@ -272,6 +272,15 @@ impl Site {
         listing(id, nodes) + &per_node_options
     }
 
+    /// Returns `true` if a majority of the members has the same `--nodes` as the arguments `line`.
+    pub(crate) fn is_common_list(&self, line: &str) -> bool {
+        let members = self.members();
+        let agrees = |&&host: &&HostId| {
+            self.host(host, |it| option(&it.right_line, "--nodes") == option(line, "--nodes"))
+        };
+        2 * members.values().filter(agrees).count() > members.len()
+    }
+
     pub(crate) fn wanted_roster(&self) -> BTreeMap<Id, String> {
         self.members().into_iter().map(|(id, host)| (id, self.address(host))).collect()
     }
@@ -371,7 +380,7 @@ impl Site {
             .moved
             .extend(command.strip_prefix("members move ").and_then(entry).map(|it| it.0));
         let voters = option(command, "--voters").into_iter().flat_map(|ids| ids.split(','));
-        self.state().restored_voters.extend(voters.filter_map(|id| id.parse::<Id>().ok()));
+        self.state().unlisted_voters.extend(voters.filter_map(|id| id.parse::<Id>().ok()));
         match host {
             0 => self.spawn_client(command, &contacts),
             _ => self.spawn(&self.machine(host), command),

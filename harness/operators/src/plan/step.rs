@@ -3,6 +3,8 @@
 use cluster::Rng;
 use serde::{Deserialize, Serialize};
 
+use crate::program::Program;
+
 /// A procedure of the manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Procedure {
@@ -14,6 +16,8 @@ pub(crate) enum Procedure {
     RemoveLost,
     /// Adds machines, and removes as many.
     Swap,
+    /// Adds or removes machines by editing the lists of all nodes, as in releases without rosters.
+    Relist,
     Readdress,
     /// Moves the leadership, changes the weights, zones or roles of nodes, or aborts a layout change.
     Rebalance,
@@ -59,18 +63,63 @@ pub(crate) enum Mistake {
     Overlap(Procedure),
 }
 
+/// A condition of the cluster that lasts for a whole procedure, and that the cluster tolerates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Situation {
+    /// A member is stopped, and misses the procedure.
+    Down,
+    /// A member hangs with its connections open, and later continues without a restart.
+    Hung,
+    /// A voter runs with a new disk, and has not been renewed.
+    Unrenewed,
+    /// One or two further nodes are listed, but neither vote nor hold data.
+    Spare,
+    /// The machine of a spare has failed.
+    LostSpare,
+}
+
+impl Situation {
+    /// Returns `true` if a member is unavailable.
+    pub(crate) fn is_degraded(self) -> bool {
+        matches!(self, Self::Down | Self::Hung | Self::Unrenewed)
+    }
+
+    /// Returns the situations in which `procedure` may suffer `mistake`.
+    fn all(program: Program, procedure: Procedure, mistake: Option<Mistake>) -> &'static [Self] {
+        use {Mistake::*, Procedure::*, Situation::*};
+        match (procedure, mistake) {
+            // Replacements that reach no member found a cluster.
+            (Replace, Some(EditList)) | (_, Some(RecoverNeedlessly)) => &[],
+            (Relist | Damage | Routine | Excise | Restore | Recreate, _) => &[],
+            (Recover, _) => &[Spare],
+            // Each node that joins `bully` becomes a voter.
+            _ if program == Program::Bully => &[Down, Hung],
+            _ if program.has_log() && keeps_disks(procedure, mistake) => {
+                &[Down, Hung, Unrenewed, Spare, LostSpare]
+            }
+            _ => &[Down, Down, Hung, Spare, LostSpare],
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) procedure: Procedure,
     pub(crate) mistake: Option<Mistake>,
     pub(crate) has_faults: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) situation: Option<Situation>,
     /// The source of all other choices in this step, so that they survive the removal of other steps.
     pub(crate) seed: u64,
 }
 
 impl Step {
-    /// Draws the faults and the seed for a procedure with a mistake.
-    pub(super) fn draw((procedure, mistake): (Procedure, Option<Mistake>), rng: &mut Rng) -> Self {
+    /// Draws the faults, the situation and the seed for a procedure with a mistake.
+    pub(super) fn draw(
+        program: Program,
+        (procedure, mistake): (Procedure, Option<Mistake>),
+        rng: &mut Rng,
+    ) -> Self {
         use {Mistake::*, Procedure::*};
         // Only contact with the members reveals these mistakes. The last two procedures need all remaining nodes.
         let needs_contact = matches!(
@@ -80,7 +129,9 @@ impl Step {
                 | (Recover | Excise, _)
         );
         let has_faults = rng.below(3) == 0 && !needs_contact;
-        Self { procedure, mistake, has_faults, seed: rng.next() }
+        let situation = rng.pick(Situation::all(program, procedure, mistake)).copied();
+        let situation = situation.filter(|_| rng.below(3) == 0);
+        Self { procedure, mistake, has_faults, situation, seed: rng.next() }
     }
 
     /// Returns the step that follows if this one has ended without its mistake.
@@ -91,12 +142,21 @@ impl Step {
             SwitchOn => Procedure::Swap,
             _ => return None,
         };
-        Some(Self { procedure, has_faults: false, seed: !self.seed, ..*self })
+        Some(Self { procedure, has_faults: false, situation: None, seed: !self.seed, ..*self })
+    }
+
+    /// Returns `true` if all members can reach each other, unless the operator stops them.
+    pub(super) fn is_undisturbed(&self) -> bool {
+        !self.has_faults && !self.situation.is_some_and(Situation::is_degraded)
     }
 
     pub(super) fn keeps_disks(&self) -> bool {
-        use Procedure::*;
-        [Restart, Add, Remove, Swap, Readdress, Rebalance].contains(&self.procedure)
-            && self.mistake != Some(Mistake::WrongDirectory)
+        keeps_disks(self.procedure, self.mistake)
     }
+}
+
+fn keeps_disks(procedure: Procedure, mistake: Option<Mistake>) -> bool {
+    use Procedure::*;
+    [Restart, Add, Remove, Swap, Relist, Readdress, Rebalance].contains(&procedure)
+        && mistake != Some(Mistake::WrongDirectory)
 }

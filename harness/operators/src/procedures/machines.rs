@@ -77,7 +77,7 @@ fn start_with_other_peers(operator: &mut Operator, id: Id, host: HostId) -> Resu
 }
 
 /// Makes a machine unreachable for good.
-pub(super) fn lose(site: &Site, host: HostId, hangs: bool) {
+pub(crate) fn lose(site: &Site, host: HostId, hangs: bool) {
     site.note(format_args!("# db-{host} {}", if hangs { "hangs" } else { "fails" }));
     site.host(host, |it| {
         it.is_lost = true;
@@ -139,13 +139,18 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
         // The list also has the nodes that are still being removed.
         nodes.extend(site.wanted_roster());
         operator.start(host, &site.line_with(id, nodes));
-        match site.program {
-            Program::Raft => operator.command(0, &format!("members renew {id}"))?,
-            Program::Dlock => operator.command(0, &format!("readmit {id}"))?,
-            Program::Bully | Program::Quorum => continue,
-        };
+        renew(operator, id)?;
     }
     lost.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
+}
+
+/// Lets `id` vote with its new disk, if the program needs a command for that.
+pub(crate) fn renew(operator: &mut Operator, id: Id) -> Result<(), Stalled> {
+    match operator.site.program {
+        Program::Raft => operator.command(0, &format!("members renew {id}")).map(drop),
+        Program::Dlock => operator.command(0, &format!("readmit {id}")).map(drop),
+        Program::Bully | Program::Quorum => Ok(()),
+    }
 }
 
 /// May start `replacements` with the options of a smaller cluster, in which they are a majority. They must not serve.
@@ -236,7 +241,11 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
                 .fail("a second cluster serves", format!("db-{host} leads before it is added"));
         }
         operator.start(host, &site.joining_line(id, host));
-        let is_member = operator.await_ready(host).is_ok()
+        let is_ready = operator.await_ready(host);
+        if operator.may_stall {
+            return is_ready.map(|()| (id, host));
+        }
+        let is_member = is_ready.is_ok()
             && (site.program == Program::Quorum
                 || health::active_count(&site, id, host) == Some(site.members().len()));
         if !is_member {
@@ -249,6 +258,23 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
         operator.command(0, &format!("members add {id}={}", site.address(host)))?;
     }
     operator.await_ready(host).map(|()| (id, host))
+}
+
+/// Adds a machine that neither votes nor holds data. It is no member for the operator.
+pub(crate) fn add_spare(operator: &mut Operator) -> Result<(Id, HostId), Stalled> {
+    let (id, host) = add_machine(operator)?;
+    remove_vote(operator, id)?;
+    operator.site.state().members.remove(&id);
+    Ok((id, host))
+}
+
+/// Takes the vote of `id` away, but keeps it listed.
+pub(super) fn remove_vote(operator: &mut Operator, id: Id) -> Result<(), Stalled> {
+    match operator.site.program {
+        Program::Raft => operator.command(0, &format!("members remove {id}")).map(drop),
+        Program::Dlock => operator.command(0, &format!("remove {id}")).map(drop),
+        Program::Bully | Program::Quorum => Ok(()),
+    }
 }
 
 pub(super) fn change_layout(operator: &mut Operator) -> Result<(), Stalled> {

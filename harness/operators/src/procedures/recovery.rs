@@ -3,7 +3,9 @@
 use platform::thread::sleep;
 
 use super::former::reaches_member;
-use super::machines::{ALERT, add, add_machine, lose, new_member, pick_member, remove_machine};
+use super::machines::{
+    ALERT, add, add_machine, lose, new_member, pick_member, remove_machine, remove_vote,
+};
 use super::restarts::until_serving;
 use super::roles::add_as;
 use crate::clients::{Clients, TTL};
@@ -148,9 +150,14 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
 /// Leaves the directories as after a loss in the cluster's first second, or before the upgrade to lineages.
 fn remove_lineage(operator: &mut Operator, survivors: &[(Id, HostId)], lost: &[(Id, HostId)]) {
     let site = operator.site.clone();
-    survivors.iter().for_each(|it| _ = site.stop(it.1));
     let all = [survivors, lost].concat();
-    for host in site.hosts(|_| true).into_iter().filter(|&host| all.iter().all(|it| it.1 != host)) {
+    let is_other = |host: &HostId| all.iter().all(|it| it.1 != *host);
+    // A running spare would remember the files.
+    if site.hosts(|it| it.is_enabled && !it.is_lost).iter().any(is_other) {
+        return;
+    }
+    survivors.iter().for_each(|it| _ = site.stop(it.1));
+    for host in site.hosts(|_| true).into_iter().filter(is_other) {
         site.host(host, |it| it.is_outlived = true);
     }
     let (nodes, files) = match operator.coin() {
@@ -209,8 +216,7 @@ pub(super) fn recover_needlessly(operator: &mut Operator) -> Result<(), Stalled>
     let has_spare = old.len() == 3 && operator.rng.below(3) == 0;
     if has_spare {
         let (spare, there) = add_machine(operator)?;
-        let command = if site.program == Program::Raft { "members remove" } else { "remove" };
-        operator.command(0, &format!("{command} {spare}"))?;
+        remove_vote(operator, spare)?;
         site.stop(there);
         all = site.member_ids();
     }

@@ -61,7 +61,7 @@ pub(super) fn readdress_all(operator: &mut Operator, clients: &mut Clients) -> R
 fn clear(operator: &mut Operator, clients: &mut Clients) {
     let site = operator.site.clone();
     clients.stop();
-    site.state().restored_voters.clear();
+    site.state().unlisted_voters.clear();
     site.state().hosts.iter_mut().for_each(|host| host.is_outlived = true);
     for host in site.members().into_values() {
         site.host(host, |it| it.is_outlived = false);
