@@ -156,12 +156,11 @@ fn updated_list_remains_valid_after_the_forgotten_node_is_added_again() {
     let four = format!("--nodes {}", fleet.nodes(4));
     (1..=4).for_each(|id| fleet.start(new, id, &four));
     let first = epoch(&fleet, new, 4);
-    fleet.until(new, "members forget 4", 0, |_| true);
-    let listed = format!("members --nodes 1={}", fleet.address(1));
-    let fourth = fleet.address(4).to_string();
-    fleet.until(new, &listed, 0, |said| !said.contains(&fourth));
+    fleet.run(new, "members forget 4");
+    let roster = fleet.data(1).join("roster");
+    eventually("n1 lists n4", || fs::read_to_string(&roster).ok()?.find("forgotten 4"));
     fleet.start(new, 1, "");
-    fleet.until(new, &format!("members add 4={fourth}"), 0, |_| true);
+    fleet.run(new, &format!("members add 4={}", fleet.address(4)));
     fleet.until(new, "voters", 0, |said| said.matches("n1, n2, n3, n4").count() == 4);
     fleet.start(new, 1, "");
     fleet.stop(4);

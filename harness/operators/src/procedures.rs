@@ -16,7 +16,6 @@ pub(crate) use self::restarts::found;
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled};
 use crate::plan::{Mistake, Procedure};
-use crate::program::Program;
 
 /// Performs a procedure during which the cluster keeps serving.
 pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> Result<(), Stalled> {
@@ -50,12 +49,7 @@ pub(crate) fn perform(
         Procedure::Restart if operator.is_prone_to(Mistake::RecoverNeedlessly) => {
             recovery::recover_needlessly(operator)
         }
-        // The ids in the list of `bully` are its initial voters, which may have left.
-        Procedure::Readdress
-            if operator.is_careful()
-                && !operator.may_stall
-                && operator.site.program != Program::Bully =>
-        {
+        Procedure::Readdress if operator.is_careful() && !operator.may_stall => {
             match operator.rng.clone().fork(0).below(2) {
                 0 => restarts::readdress_all(operator, clients),
                 _ => machines::readdress(operator),

@@ -104,7 +104,12 @@ impl LayoutManager {
             ));
         }
         let next = current.next(&nodes, weights, &env.config)?;
-        next.ring().map_err(|invalid| invalid.to_string())?;
+        next.ring().map_err(|invalid| match invalid.field {
+            "replication" => {
+                format!("list at least as many nodes as a key has replicas: {invalid}")
+            }
+            _ => invalid.to_string(),
+        })?;
         if next.is_like(current) {
             return Ok(Plan::Keep);
         }

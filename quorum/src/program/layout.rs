@@ -1,11 +1,12 @@
 //! The `layout` command, which shows or changes the set of nodes that hold the data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
+use cluster::{InvalidConfig, NodeId};
 use quorum::admin::LayoutStatus;
 use quorum::{Answer, Replica, Request, Response, Store, StoreError};
 
@@ -54,6 +55,12 @@ fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
 
 impl Layout {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let mut listed = BTreeSet::new();
+        if let Some((node, _)) = self.holders.iter().find(|it| !listed.insert(it.0)) {
+            return Err(
+                InvalidConfig::new("layout", format!("{node} twice"), "each node once").into()
+            );
+        }
         let store = client_commands::store(&self.cluster)?;
         let is_transient = |error: &anyhow::Error| {
             [TRY_AGAIN, NEEDS_ALL].iter().any(|end| error.to_string().ends_with(end))

@@ -170,7 +170,7 @@ impl Rebuild {
         (self.sources.values().any(has_data) && !down.is_empty()).then(|| {
             format!(
                 "the rebuild waits for {}, which may hold the only copies of acknowledged writes: \
-                 start each of them or, if its disk is lost, its replacement",
+                 start each of them or, if its disk is lost, its replacement; a spare can be forgotten instead",
                 list(&down)
             )
         })

@@ -28,9 +28,7 @@ pub(super) fn restart(operator: &mut Operator) -> Result<(), Stalled> {
         let (id, host) = pick_member(operator);
         let mut line = operator.site.host(host, |it| it.right_line.clone());
         let edits = operator.coin() || operator.is_prone_to(Mistake::Mistype);
-        // A `bully` node that has joined must not list initial voters.
-        let may_list = operator.site.program != Program::Bully || !line.contains("--join");
-        if line.is_empty() || (may_list && edits) {
+        if line.is_empty() || edits {
             line = operator.site.listing_line(id);
         }
         operator.stop(host);

@@ -13,7 +13,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::data_dir::{self, DataDirError};
+use platform::fs;
+
+use super::data_dir::{self, DataDirError, JOINING_FILE};
 use super::disk;
 use crate::net::address::Address;
 use crate::net::roster::entries::Roster;
@@ -185,9 +187,11 @@ pub(crate) fn are_updated(
     voters: &Members,
     roster: &RosterFile,
 ) -> Result<bool, DataDirError> {
-    let Some(Stored::Ids { previous, updated }) = data_dir::parse(directory, FILE, LENGTH_MAX)?
-    else {
-        return Ok(false);
+    let (previous, updated) = match data_dir::parse(directory, FILE, LENGTH_MAX)? {
+        Some(Stored::Ids { previous, updated }) => (previous, updated),
+        Some(Stored::Several) => return Ok(false),
+        // A node that has completed its join has never needed a list.
+        None => return Ok(roster.has_joined && !fs::exists(&directory.join(JOINING_FILE))),
     };
     if updated.as_ref() == Some(voters) {
         return Ok(true);
@@ -208,6 +212,11 @@ pub(crate) fn record_update(directory: &Path, voters: &Members) -> Result<(), Da
         }
         _ => Ok(()),
     }
+}
+
+/// Removes the lists of earlier starts of a node that joins without data.
+pub(crate) fn discard(directory: &Path) -> Result<(), DataDirError> {
+    data_dir::remove(directory, FILE)
 }
 
 /// Records `voters` for the next start, or returns the step that must precede this.

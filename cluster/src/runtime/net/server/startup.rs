@@ -381,6 +381,7 @@ impl Claim {
         }
         if is_joining && (is_empty || setup.is_undecided()?) {
             promotion::mark(path, setup.is_embedded)?;
+            voters::discard(path)?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
