@@ -85,6 +85,17 @@ fn clients_follow_a_node_that_joins_moves_and_is_forgotten() {
 }
 
 #[test]
+fn first_call_of_a_client_with_an_outdated_address_reaches_the_node() {
+    let hosts = Hosts::new();
+    let (_first, _second) = (hosts.start(1, 1), hosts.joiner(2, 2).start().unwrap());
+    for _ in 0..50 {
+        let client = remote(&[hosts.nodes[0], (n(2), "127.0.0.1:1".parse().unwrap())]);
+        assert_eq!(client.nodes(LONG)[1].1, hosts.address(2));
+        ask(&*client, 2, Ask::Count).expect("the client waits for the new address");
+    }
+}
+
+#[test]
 fn forgotten_node_takes_no_write_until_it_is_added_again() {
     let hosts = Hosts::new();
     let (first, second) = (hosts.start(1, 1), hosts.joiner(2, 2).start().unwrap());
@@ -212,9 +223,11 @@ fn concurrent_changes_converge() {
 fn invalid_changes_are_rejected_without_effect() {
     let hosts = Hosts::new();
     let server = hosts.start(1, 1);
+    let alias = format!("localhost:{}", hosts.nodes[0].1.port()).parse().unwrap();
     for (change, why) in [
         (Add(n(1), hosts.address(2)), "n1 is already at"),
         (Add(n(2), hosts.address(1)), "is the address of n1"),
+        (Add(n(2), alias), "is the address of n1"),
         (Add(n(2), "127.0.0.1:0".parse().unwrap()), "cannot connect to"),
         (Move(n(2), hosts.address(2)), "n2 is not a node"),
         (Forget(n(2)), "n2 is not a node"),

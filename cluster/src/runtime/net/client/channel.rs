@@ -93,6 +93,14 @@ impl<N: NetNode> Channel<N> {
         matches!(&*lock(&self.state), State::Open { .. })
     }
 
+    /// Lets requests wait for the first attempt at a new address, if the attempts at the old one have failed.
+    pub(crate) fn on_moved(&self) {
+        let mut state = lock(&self.state);
+        if let State::Shut { .. } = *state {
+            *state = State::First { queue: Vec::new(), is_bypassed: false };
+        }
+    }
+
     /// Rejects the queued and future requests that another node can serve, until the first connection attempt ends.
     /// These requests were never sent, so even a write can be retried.
     pub(crate) fn bypass(&self) {

@@ -93,6 +93,9 @@ impl<N: NetNode> ChannelTable<N> {
             let roster =
                 Some(before.roster.clone().merged(roster)).filter(|it| *it != before.roster)?;
             let members = roster.members(self.here).ok()?;
+            let moved =
+                members.iter().filter(|&id| roster.address(id) != before.roster.address(id));
+            moved.filter_map(|id| before.get(id)).for_each(|channel| channel.on_moved());
             let new = |id| {
                 Self::channel(Arc::downgrade(self), id, self.here, self.disk.clone(), &self.net)
             };

@@ -18,7 +18,7 @@ use crate::net::limits::Limits;
 use crate::net::node::NetNode;
 use crate::net::node_list::{Contact, parse_contacts};
 use crate::net::refusal::Reason;
-use crate::net::roster::change::{RosterChange, RosterError};
+use crate::net::roster::change::{RosterChange, RosterError, address_in_use};
 use crate::net::roster::entries::Roster;
 use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
@@ -157,7 +157,7 @@ impl<N: NetNode> Remote<N> {
     ///
     /// # Errors
     /// Fails if the change is invalid, if the client lacks the admin role, if a node runs a release without rosters, if
-    /// a node of another cluster runs at the new address, if it moves a running node while another node is down, or after
+    /// another node or cluster runs at the new address, if it moves a running node while another node is down, or after
     /// `timeout`.
     pub fn change_roster(
         &self,
@@ -177,8 +177,8 @@ impl<N: NetNode> Remote<N> {
             (RosterChange::Move(_, address), [_], [seed]) if address == seed => {
                 addresses = vec![seed.clone()];
             }
-            (RosterChange::Add(_, address) | RosterChange::Move(_, address), ..) => {
-                self.check_lineage(address, &addresses, left())?;
+            (RosterChange::Add(node, address) | RosterChange::Move(node, address), ..) => {
+                self.check_occupant(*node, address, &addresses, left())?;
             }
             _ => {}
         }
@@ -238,24 +238,30 @@ impl<N: NetNode> Remote<N> {
         self.gauges(node, patience).is_some()
     }
 
-    /// Fails if a node of another cluster than `members` runs at `address`.
-    fn check_lineage(
+    /// Fails if the new `address` of `node` leads to another cluster than `members`, or is an alias for another member.
+    fn check_occupant(
         &self,
+        node: NodeId,
         address: &Address,
         members: &[Address],
         timeout: Duration,
     ) -> Result<(), RosterError> {
         let patience = PROBE_TIMEOUT.min(timeout / 8);
-        let found = self.roster_client(std::slice::from_ref(address), patience)?.origin();
-        let Some(theirs) = found.filter(|it| it.has_lineage()) else { return Ok(()) };
+        let found = self.roster_client(std::slice::from_ref(address), patience)?.identify();
+        let Some((occupant, origin)) = found else { return Ok(()) };
         let others = Vec::from_iter(members.iter().filter(|it| *it != address).cloned());
-        if !self.roster_client(&others, timeout.saturating_sub(patience))?.rejects(theirs)? {
-            return Ok(());
+        if origin.has_lineage()
+            && self.roster_client(&others, timeout.saturating_sub(patience))?.rejects(origin)?
+        {
+            return Err(RosterError::Rejected(format!(
+                "the node at {address} belongs to another cluster with the same name: check the address, or start \
+                 that node with `--join` in an empty directory"
+            )));
         }
-        Err(RosterError::Rejected(format!(
-            "the node at {address} belongs to another cluster with the same name: check the address, or start \
-             that node with `--join` in an empty directory"
-        )))
+        if occupant != node && self.responds(occupant, patience) {
+            return Err(RosterError::Rejected(address_in_use(address, occupant)));
+        }
+        Ok(())
     }
 
     fn roster_client(

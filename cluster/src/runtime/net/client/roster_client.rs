@@ -44,7 +44,7 @@ pub(crate) struct RosterClient {
 }
 
 enum Event {
-    Welcomed(Origin),
+    Welcomed(Option<NodeId>, Origin),
     Opened(Arc<Connection>),
     Roster(Roster),
     Gauges(Vec<(String, u64)>),
@@ -100,7 +100,9 @@ impl RosterClient {
 
     /// Returns the origin of each node that replies in time, with the index of its address.
     pub(crate) fn fetch_origins(self) -> BTreeMap<usize, Origin> {
-        self.collect(|event| if let Event::Welcomed(origin) = event { Some(origin) } else { None })
+        self.collect(
+            |event| if let Event::Welcomed(_, origin) = event { Some(origin) } else { None },
+        )
     }
 
     /// Returns the gauges of each node that replies in time, with the index of its address.
@@ -128,10 +130,11 @@ impl RosterClient {
         outcomes.into_iter().filter_map(|(index, reply)| Some((index, reply?))).collect()
     }
 
-    /// Returns the origin of the node that replies first, or `None` after a failed connection attempt or the timeout.
-    pub(crate) fn origin(mut self) -> Option<Origin> {
-        let (_, Event::Welcomed(origin)) = self.next_event(self.deadline)? else { return None };
-        Some(origin)
+    /// Returns the id and the origin of the node that replies first, or `None` after a failed connection attempt or the
+    /// timeout.
+    pub(crate) fn identify(mut self) -> Option<(NodeId, Origin)> {
+        let (_, Event::Welcomed(id, origin)) = self.next_event(self.deadline)? else { return None };
+        Some((id?, origin))
     }
 
     /// Returns `true` if the lineage of a node contradicts `origin`, and no node shares it. Fails if no node replies.
@@ -147,7 +150,7 @@ impl RosterClient {
             && let Some((index, event)) = self.next_event(self.deadline)
         {
             pending.remove(&index);
-            let Event::Welcomed(theirs) = event else { continue };
+            let Event::Welcomed(_, theirs) = event else { continue };
             if theirs == origin {
                 return Ok(false);
             }
@@ -232,7 +235,7 @@ impl RosterClient {
         match &event {
             Event::Opened(connection) => self.connections[index] = Ok(Arc::clone(connection)),
             Event::Closed(error) => self.connections[index] = Err(error.clone()),
-            Event::Welcomed(_) | Event::Roster(_) | Event::Gauges(_) | Event::Reply(_) => {}
+            Event::Welcomed(..) | Event::Roster(_) | Event::Gauges(_) | Event::Reply(_) => {}
         }
         Some((index, event))
     }
@@ -295,8 +298,8 @@ impl ConnectorEvents for Line {
     }
 
     fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), ConnectionError> {
-        let declaration = extension.and_then(|it| it.declaration);
-        self.send(Event::Welcomed(declaration.map_or(Origin::Unnamed, |it| it.origin())));
+        let Extension { node, declaration, .. } = extension.unwrap_or_default();
+        self.send(Event::Welcomed(node, declaration.map_or(Origin::Unnamed, |it| it.origin())));
         Ok(())
     }
 

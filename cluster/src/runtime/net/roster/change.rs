@@ -19,6 +19,11 @@ pub enum RosterChange {
     Forget(NodeId),
 }
 
+/// Returns the reason for rejecting an `address` that leads to the node `other`.
+pub(crate) fn address_in_use(address: &Address, other: NodeId) -> String {
+    format!("{address} is the address of {other}: check the id and the address")
+}
+
 impl RosterChange {
     pub(crate) fn node(&self) -> NodeId {
         match *self {
@@ -46,9 +51,7 @@ impl RosterChange {
                     return Err(format!("other machines cannot connect to {address}"));
                 }
                 if let Some((other, _)) = roster.nodes().find(|it| it.0 != id && it.1 == *address) {
-                    return Err(format!(
-                        "{address} is the address of {other}: check the id and the address"
-                    ));
+                    return Err(address_in_use(address, other));
                 }
                 next.change(id, address.clone(), false);
             }

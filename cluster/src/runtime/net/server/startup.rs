@@ -350,6 +350,7 @@ impl Setup {
 
 fn join_error(error: RosterError) -> StartError {
     const REMEDY: &str = "check the addresses to join; if no majority is serving, list all nodes instead; \
+        if the cluster is being restored, restore this node too; \
         if half of the nodes of a replicated log have lost their data, see \"A lost majority\" in the manual";
     let error = match error {
         RosterError::Unavailable(why) => RosterError::Unavailable(format!("{why}; {REMEDY}")),
