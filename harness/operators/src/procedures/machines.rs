@@ -10,7 +10,7 @@ use crate::operator::{Operator, Stalled};
 use crate::plan::Mistake;
 use crate::program::Program;
 use crate::settings::with_other_setting;
-use crate::site::{DATA, HostId, Id, SECOND, Site, listing, wait};
+use crate::site::{DATA, HostId, Id, SECOND, Site, listing, option, wait};
 
 /// The time after which operators and nodes know that a machine is lost. A change of the voters before that time may
 /// leave no majority.
@@ -127,8 +127,8 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
         }
         let is_intact = |other: &HostId| lost.iter().all(|it| it.1 != *other);
         let intact = site.members().into_values().find(is_intact);
-        let intact =
-            intact.filter(|_| site.program != Program::Bully && operator.rng.below(3) == 0);
+        let may_list = site.program != Program::Bully || lists_are_current(&site, is_intact);
+        let intact = intact.filter(|_| may_list && operator.rng.below(3) == 0);
         let mut nodes = intact.map(|it| health::roster(&site, it)).unwrap_or_default();
         if nodes.is_empty() {
             operator.start(host, &site.joining_line(id, host));
@@ -140,6 +140,16 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
         renew(operator, id)?;
     }
     lost.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
+}
+
+/// Returns `true` if each member that `is_intact` lists exactly the members, which `bully` compares with a new list.
+fn lists_are_current(site: &Site, is_intact: impl Fn(&HostId) -> bool) -> bool {
+    site.members().into_values().filter(is_intact).all(|host| {
+        let line = site.host(host, |it| it.line.clone());
+        let entries = option(&line, "--nodes").unwrap_or_default().split(',');
+        Vec::from_iter(entries.filter_map(|it| Some(it.split_once('=')?.0))).join(",")
+            == site.member_ids()
+    })
 }
 
 /// Lets `id` vote with its new disk, if the program needs a command for that.
