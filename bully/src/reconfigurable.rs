@@ -49,7 +49,7 @@ pub struct ReconfigurableConfig {
 
 impl ReconfigurableConfig {
     /// Creates the configuration of a node that knows the cluster's `initial` voters. All such nodes must name the same
-    /// voters at every start, whatever changes have been made since.
+    /// voters at every start, until they have stored a change.
     pub fn new(config: Config, initial: Members) -> Self {
         Self { config, initial: Some(initial) }
     }
@@ -116,6 +116,10 @@ impl<N: Inner> Node for Reconfigurable<N> {
 
     fn configured_voters(config: &Self::Config, _members: &Members) -> Option<Members> {
         config.initial.clone()
+    }
+
+    fn has_stored_voters(&self) -> bool {
+        self.written.is_some()
     }
 
     fn joining(config: Self::Config) -> Self::Config {

@@ -118,12 +118,20 @@ pub trait Node: Sized + Send + 'static {
 
     /// Returns the voters if the options of a start determine them, instead of the node's records. The default is `None`.
     ///
-    /// A server with a directory compares the result with the voters that it has recorded, until the roster has forgotten
-    /// one of them. The result may add or omit one node, add nodes that have joined, or correct ids that the server has
-    /// never met. The server refuses to start with any other change, without its last peer, or with an edit whose majority
-    /// need not overlap that of a running peer. It records an edit once it has known a leader for a second.
+    /// A server with a directory compares the result with the voters that it has recorded, until the node
+    /// [has stored its voters](Node::has_stored_voters). The result may add or omit one node, or correct ids that the server
+    /// has never met. The server refuses to start with any other change, without its last peer, or with an edit whose
+    /// majority need not overlap that of a running peer. It records an edit once it has known a leader for a second.
     fn configured_voters(_config: &Self::Config, _members: &Members) -> Option<Members> {
         None
+    }
+
+    /// Returns `true` if the node's records override the [configured voters](Node::configured_voters) for good, and its
+    /// messages pass them on to its peers. The default is `false`.
+    ///
+    /// Once those records are durable, a server compares the setting `nodes` only with empty peers.
+    fn has_stored_voters(&self) -> bool {
+        false
     }
 
     /// Returns the nodes that found a cluster among themselves, without consulting the other members. The default is `None`.

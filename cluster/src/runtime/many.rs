@@ -298,6 +298,10 @@ impl<N: Node> Node for Many<N> {
         config.groups.values().find_map(|its| N::configured_voters(its, members))
     }
 
+    fn has_stored_voters(&self) -> bool {
+        !self.slots.is_empty() && self.slots.iter().all(|slot| slot.node.has_stored_voters())
+    }
+
     fn message_max(config: &Self::Config) -> usize {
         let largest = config.groups.values().map(N::message_max).max().unwrap_or(0);
         largest.max(config.bundle_max())

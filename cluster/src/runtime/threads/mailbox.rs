@@ -35,6 +35,9 @@ pub(crate) trait Transport<N: Node>: Send {
 
     /// Called after the node has written the records of its boot.
     fn note_boot(&mut self) {}
+
+    /// Called after each batch once the node [has stored its voters](Node::has_stored_voters) durably. This may block.
+    fn note_stored_voters(&mut self) {}
 }
 
 /// A guard that is dropped after the node has handled the accompanying message.

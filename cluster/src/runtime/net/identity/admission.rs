@@ -42,6 +42,10 @@ const SKIPPED: &str = "@skip";
 /// The advice for a node whose skipped entries differ from those of the majority.
 const OTHER_SKIPS: &str = "keep this directory, and complete \"A command that no node can read\" in the manual on every \
     node, including spares. Only if the other nodes serve, you can instead replace this node as after a lost disk";
+/// The setting that has the [configured voters](crate::Node::configured_voters).
+const NODES: &str = "nodes";
+/// The name that a declaration has if the sender [has stored its voters](crate::Node::has_stored_voters).
+const RECONFIGURED: &str = "@voters";
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
 const MISMATCH_LASTS: Duration = Duration::from_secs(5);
 
@@ -197,11 +201,13 @@ impl Admission {
         let lineage = origin
             .map(|it| (LINEAGE, it.founded().as_ref().map(Lineage::to_string).unwrap_or_default()));
         let skipped = self.disk.as_ref().and_then(|disk| Some((SKIPPED, disk.skipped().encode()?)));
+        let reconfigured = self.has_stored_voters().then(|| (RECONFIGURED, String::new()));
         (self.disk.is_some() || !settings.is_empty()).then(|| Declaration {
             settings: settings
                 .iter()
                 .chain(&lineage)
                 .chain(&skipped)
+                .chain(&reconfigured)
                 .map(|(name, it)| ((*name).to_owned(), it.clone()))
                 .collect(),
             own: self.disk.as_ref().map(|disk| disk.mark()),
@@ -274,7 +280,7 @@ impl Admission {
         }
         for (name, own) in lock(&self.settings).iter() {
             let Some(value) = theirs.setting(name) else { continue };
-            if value != own {
+            if value != own && (*name != NODES || self.compares_lists(theirs)) {
                 let has_data = theirs.is_current() && !theirs.is_undecided();
                 if has_data && !self.planted.is(Bug::FoundsWithOtherSettings) {
                     self.note_answer(peer, Answer::Objects);
@@ -284,6 +290,19 @@ impl Admission {
             }
         }
         Ok(())
+    }
+
+    fn has_stored_voters(&self) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.has_stored_voters())
+    }
+
+    /// Returns `false` if either node has stored its voters, because each of its messages then overrides the other's list.
+    /// An empty node still needs the same list, or it could elect a leader before the first such message.
+    fn compares_lists(&self, theirs: &Declaration) -> bool {
+        let is_empty = self.disk.as_ref().is_none_or(|disk| disk.origin().is_undecided());
+        is_empty
+            || theirs.is_undecided()
+            || !self.has_stored_voters() && theirs.setting(RECONFIGURED).is_none()
     }
 
     fn compare_skips(&self, peer: NodeId, theirs: &Declaration) -> Result<(), Refused> {
@@ -422,7 +441,7 @@ impl Admission {
     /// Records that `subject` differs on `peer`, and returns the refusal.
     fn mismatch(&self, peer: NodeId, subject: Subject, own: &str, theirs: &str) -> Refused {
         let (name, remedy) = match subject {
-            Subject::Setting(name @ "nodes") => (
+            Subject::Setting(name @ NODES) => (
                 name,
                 "correct the options of this node, or add it with `--join` in place of its list",
             ),
@@ -509,6 +528,27 @@ mod tests {
         assert!(!admit(2, "own", restored) && !admit(3, "own", restored));
         assert_eq!(admission.outvoted(&others, 2).map(|it| it.field), Some("lineage"));
         assert!(admission.outvoted(&others[..1], 2).is_none(), "the real n3 is connected");
+    }
+
+    #[test]
+    fn lists_may_differ_between_nodes_with_data_if_either_has_stored_its_voters() {
+        let node = |id: u32, is_empty, has_stored| {
+            let directory = tempfile::tempdir().unwrap();
+            let boot = BootId { incarnation: Incarnation::first(), nonce: 0 };
+            let disk = Arc::new(Disk::boot(directory.path(), boot, is_empty).unwrap());
+            if has_stored {
+                disk.note_stored_voters().unwrap();
+            }
+            let (settings, disk) = (vec![(NODES, id.to_string())], (Some(disk), false));
+            Admission::new(NodeId::new(id), settings, disk, Planted::default(), |_| {})
+        };
+        for (has_stored, is_other_empty) in [(false, false), (true, false), (true, true)] {
+            let (one, other) = (node(1, false, has_stored), node(2, is_other_empty, false));
+            for (to, from) in [(&one, &other), (&other, &one)] {
+                let compared = to.compare_settings(from.here, &from.declare(to.here).unwrap());
+                assert_eq!(compared.is_ok(), has_stored && !is_other_empty, "{compared:?}");
+            }
+        }
     }
 
     #[test]

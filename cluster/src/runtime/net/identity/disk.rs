@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use super::boot::BootId;
@@ -19,6 +19,8 @@ use crate::runtime::store::{OpenError, restrict_to_owner};
 
 const FILE: &str = "identity";
 const ORIGIN_FILE: &str = "origin";
+/// The empty file that exists once the node [has stored its voters](crate::Node::has_stored_voters).
+const RECONFIGURED_FILE: &str = "reconfigured";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
@@ -40,6 +42,7 @@ pub(crate) struct Disk {
     written: AtomicU64,
     /// The number of those records that only record the start, once the node has booted.
     of_boot: OnceLock<u64>,
+    has_stored_voters: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -64,6 +67,9 @@ impl Disk {
         boot: BootId,
         is_empty: bool,
     ) -> Result<Self, DataDirError> {
+        if is_empty {
+            data_dir::remove(directory, RECONFIGURED_FILE)?;
+        }
         let stored = if is_empty { None } else { read(directory)? };
         let mut identity = stored.unwrap_or_else(|| Identity::new(jitter().next(), is_empty));
         if let Some(reason) = identity.stale {
@@ -101,6 +107,7 @@ impl Disk {
             skips: Mutex::new(Skips::read(directory)?),
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
+            has_stored_voters: platform::fs::exists(&directory.join(RECONFIGURED_FILE)).into(),
         })
     }
 
@@ -205,6 +212,18 @@ impl Disk {
     /// Notes that the node has booted. A protocol that wrote nothing may still record its start later.
     pub(crate) fn note_boot(&self) {
         self.of_boot.get_or_init(|| self.written.load(Ordering::Relaxed).max(1));
+    }
+
+    pub(crate) fn has_stored_voters(&self) -> bool {
+        self.has_stored_voters.load(Ordering::Relaxed)
+    }
+
+    /// Records that the node's journal determines its voters.
+    pub(crate) fn note_stored_voters(&self) -> Result<(), DataDirError> {
+        if self.has_stored_voters.swap(true, Ordering::Relaxed) {
+            return Ok(());
+        }
+        data_dir::create_marker(&self.directory, RECONFIGURED_FILE)
     }
 
     /// Notes that the node has written a record, so that the next save advances the tick.

@@ -2,10 +2,11 @@
 //!
 //! The peers refuse a node with other voters, but nodes with the same wrong list accept each other, and a node that lists
 //! only itself needs no peer. The file `voters` therefore has the ids of the last accepted list, separated by spaces.
-//! The word `updated` and a second list follow if the node has started with [updated voters](are_updated).
 //!
 //! The new list of a node with data is [provisional](Provisional) until the node knows a leader under it. Otherwise, a
 //! minority could get from any list to any other, one id at a time, and a later majority could miss the last epoch.
+//!
+//! These checks end once the node [has stored its voters](crate::Node::has_stored_voters).
 //!
 //! Earlier releases did not write the file. A [sole voter](SoleVoter) without it therefore waits for former peers.
 
@@ -13,10 +14,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use platform::fs;
-
-use super::data_dir::{self, DataDirError, JOINING_FILE};
-use super::disk;
+use super::data_dir::{self, DataDirError};
 use crate::net::address::Address;
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
@@ -28,11 +26,9 @@ const LENGTH_MAX: u64 = 1 << 16;
 
 /// The contents of the file if the previous voters are unknown, but included other nodes.
 const SEVERAL: &str = "several";
-/// The word that precedes the updated voters in the file.
-const UPDATED: &str = "updated";
 
 enum Stored {
-    Ids { previous: Members, updated: Option<Members> },
+    Ids(Members),
     Several,
 }
 
@@ -43,22 +39,13 @@ impl FromStr for Stored {
         if text.trim() == SEVERAL {
             return Ok(Self::Several);
         }
-        let text = text.trim_start_matches('\u{feff}');
-        Ok(match text.split_once(UPDATED) {
-            Some((old, new)) => Self::Ids { previous: parse(old)?, updated: Some(parse(new)?) },
-            None => Self::Ids { previous: parse(text)?, updated: None },
-        })
+        let words = text.trim_start_matches('\u{feff}').split_whitespace();
+        let ids =
+            words.map(|it| it.parse().map(NodeId::new).map_err(|_| format!("{it:?} is no id")));
+        Members::new(ids.collect::<Result<Vec<_>, _>>()?)
+            .map(Self::Ids)
+            .map_err(|it| it.to_string())
     }
-}
-
-fn parse(list: &str) -> Result<Members, String> {
-    let id = |word: &str| word.parse().map(NodeId::new).map_err(|_| format!("{word:?} is no id"));
-    Members::new(list.split_whitespace().map(id).collect::<Result<Vec<_>, _>>()?)
-        .map_err(|it| it.to_string())
-}
-
-fn format(list: &Members) -> String {
-    Vec::from_iter(list.iter().map(|it| it.get().to_string())).join(" ")
 }
 
 /// The facts about a directory that determine whether its previous voters count.
@@ -84,18 +71,6 @@ impl KnownPeers<'_> {
             && !difference(previous, next).any(self.has_met)
             && difference(next, previous).filter(|&it| !(self.has_met)(it)).count() <= 1
     }
-}
-
-/// Returns `true` if a voter was forgotten, or if `next` only adds nodes that have joined. The protocol stores such changes
-/// of its voters itself.
-fn has_changed(
-    RosterFile { changes, .. }: &RosterFile,
-    previous: &Members,
-    next: &Members,
-) -> bool {
-    previous.iter().any(|it| changes.is_forgotten(it))
-        || difference(previous, next).next().is_none()
-            && difference(next, previous).all(|it| changes.get(it).is_some())
 }
 
 fn difference(these: &Members, those: &Members) -> impl Iterator<Item = NodeId> {
@@ -180,45 +155,6 @@ impl SoleVoter {
     }
 }
 
-/// Returns `true` if `voters` differ from the recorded ids because the cluster has changed its voters since. The node must
-/// then use the voters that its protocol has stored, or its peers would refuse it for its list.
-pub(crate) fn are_updated(
-    directory: &Path,
-    voters: &Members,
-    roster: &RosterFile,
-) -> Result<bool, DataDirError> {
-    let (previous, updated) = match data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored::Ids { previous, updated }) => (previous, updated),
-        Some(Stored::Several) => return Ok(false),
-        // A node that has completed its join has never needed a list.
-        None => return Ok(roster.has_joined && !fs::exists(&directory.join(JOINING_FILE))),
-    };
-    if updated.as_ref() == Some(voters) {
-        return Ok(true);
-    }
-    // A node that has never connected has not been part of a change. Its id may be mistyped.
-    let forgotten = || previous.iter().filter(|&it| roster.changes.is_forgotten(it));
-    let unmet = disk::unmet(directory, difference(voters, &previous).chain(forgotten()).collect())?;
-    let is_real = unmet.is_empty() || forgotten().any(|it| !unmet.contains(&it));
-    Ok(previous != *voters && has_changed(roster, &previous, voters) && is_real)
-}
-
-/// Records `voters` that [are updated](are_updated), so that they remain valid if a forgotten node is added again.
-pub(crate) fn record_update(directory: &Path, voters: &Members) -> Result<(), DataDirError> {
-    match data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored::Ids { previous, updated }) if updated.as_ref() != Some(voters) => {
-            let text = format!("{} {UPDATED} {}\n", format(&previous), format(voters));
-            data_dir::replace(directory, FILE, &text)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Removes the lists of earlier starts of a node that joins without data.
-pub(crate) fn discard(directory: &Path) -> Result<(), DataDirError> {
-    data_dir::remove(directory, FILE)
-}
-
 /// Records `voters` for the next start, or returns the step that must precede this.
 ///
 /// # Errors
@@ -230,13 +166,9 @@ pub(crate) fn replace(
 ) -> Result<Option<Pending>, DataDirError> {
     let is_sole = voters.count() == 1;
     match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
-        Some(Stored::Ids { previous, .. })
-            if previous == voters || has_changed(known.roster, previous, voters) =>
-        {
-            Ok(None)
-        }
+        Some(Stored::Ids(previous)) if previous == voters => Ok(None),
         _ if known.is_new => store(directory, voters).map(|()| None),
-        Some(stored @ Stored::Ids { previous, .. })
+        Some(stored @ Stored::Ids(previous))
             if !known.corrects(previous, voters) && !is_adjacent(previous, voters) =>
         {
             Err(refusal(directory, stored, voters))
@@ -259,14 +191,13 @@ pub(crate) fn replace(
 }
 
 fn store(directory: &Path, voters: &Members) -> Result<(), DataDirError> {
-    data_dir::replace(directory, FILE, &(format(voters) + "\n"))
+    let ids = Vec::from_iter(voters.iter().map(|it| it.get().to_string()));
+    data_dir::replace(directory, FILE, &(ids.join(" ") + "\n"))
 }
 
 fn refusal(directory: &Path, previous: &Stored, voters: &Members) -> DataDirError {
     let found = match previous {
-        Stored::Ids { previous: ids, .. } => {
-            format!("a cluster with the voters {:?}", ids.as_slice())
-        }
+        Stored::Ids(ids) => format!("a cluster with the voters {:?}", ids.as_slice()),
         Stored::Several => "a cluster with further voters".to_owned(),
     };
     let expected = format!(
@@ -332,7 +263,7 @@ mod tests {
             ("1235", "1234", "23", 0, true),
             ("12378", "12345", "23", 0, false),
             ("178", "123", "new", 0, true),
-            ("123", "1", "23", -3, true),
+            ("123", "1", "23", -3, false),
             ("1", "12", "2", 2, true),
         ] {
             let directory = tempfile::tempdir().unwrap();
@@ -411,7 +342,7 @@ mod tests {
     #[test]
     fn malformed_file_is_named() {
         let directory = tempfile::tempdir().unwrap();
-        for text in ["", "1 x", "1 1", "1 updated"] {
+        for text in ["", "1 x", "1 1"] {
             std::fs::write(directory.path().join(FILE), text).unwrap();
             let error = start(directory.path(), "1", "", 0).unwrap_err();
             assert!(error.to_string().contains(FILE), "{text:?}");

@@ -231,13 +231,8 @@ impl<N: NetNode> Builder<N> {
         if options.batch_max == 0 {
             return Err(InvalidConfig::new("batch_max", 0, "at least 1").into());
         }
-        let is_newcomer = setup.is_newcomer()?;
-        let updated = match is_newcomer {
-            true => None,
-            false => setup.updated_voters(&|members| N::configured_voters(&config, members))?,
-        };
-        let config = if is_newcomer || updated.is_some() { N::joining(config) } else { config };
-        let startup = setup.prepare(Box::new(Configured::<N>(config.clone())), updated.as_ref())?;
+        let config = if setup.is_newcomer()? { N::joining(config) } else { config };
+        let startup = setup.prepare(Box::new(Configured::<N>(config.clone())))?;
         let config = if startup.is_late { N::joining(config) } else { config };
 
         let (here, start) = (startup.setup.here, platform::now());

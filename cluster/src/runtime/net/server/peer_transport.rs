@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::peer_table::PeerTable;
 use super::unsent::Unsent;
 use crate::net::identity::disk::Disk;
+use crate::net::logging;
 use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
 use crate::{Node, NodeId};
 
@@ -47,5 +48,11 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
 
     fn note_boot(&mut self) {
         self.disk.iter().for_each(|disk| disk.note_boot());
+    }
+
+    fn note_stored_voters(&mut self) {
+        if let Some(Err(error)) = self.disk.as_ref().map(|disk| disk.note_stored_voters()) {
+            logging::identity_unsaved(self.here, &error);
+        }
     }
 }

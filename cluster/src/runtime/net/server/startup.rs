@@ -138,25 +138,7 @@ impl Setup {
         Ok(!self.seeds.is_empty() && (!lists_peers || !has_data || stored()?.is_some()))
     }
 
-    /// Returns the node's list if it was brought up to date after a change of the voters. `configured` returns the
-    /// [configured voters](crate::Node::configured_voters).
-    pub(crate) fn updated_voters(
-        &self,
-        configured: &dyn Fn(&Members) -> Option<Members>,
-    ) -> Result<Option<Members>, StartError> {
-        let Some(directory) = &self.directory else { return Ok(None) };
-        let Some(file) = RosterFile::read(directory)? else { return Ok(None) };
-        let Some(voters) = configured(&file.roster().members(Some(self.here))?) else {
-            return Ok(None);
-        };
-        Ok(voters::are_updated(directory, &voters, &file)?.then_some(voters))
-    }
-
-    pub(crate) fn prepare(
-        mut self,
-        protocol: Box<dyn Protocol>,
-        updated_voters: Option<&Members>,
-    ) -> Result<Startup, StartError> {
+    pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
         self.check_not_journal()?;
@@ -198,6 +180,7 @@ impl Setup {
         let (mut caller_checks, mut provisional_voters) = (Vec::<CallerCheck>::new(), None);
         if let Some((data_dir, disk)) = &claim.directory
             && let Some(configured) = protocol.configured_voters(&members)
+            && !disk.has_stored_voters()
             && !self.planted.is(Bug::TrustsShortLists)
         {
             let known = voters::KnownPeers {
@@ -215,9 +198,6 @@ impl Setup {
                 }
                 None => {}
             }
-        }
-        if let Some((directory, updated)) = directory.zip(updated_voters) {
-            voters::record_update(directory, updated)?;
         }
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);
@@ -382,7 +362,6 @@ impl Claim {
         }
         if is_joining && (is_empty || setup.is_undecided()?) {
             promotion::mark(path, setup.is_embedded)?;
-            voters::discard(path)?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
