@@ -84,6 +84,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         site.note(format_args!("# repair: {problem}"));
         if round == ROUNDS / 2 {
             restart_moved(site);
+            restart_removed(site);
         }
         members.iter().for_each(|(&id, &host)| forget_mistyped_voter(site, id, host));
         members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
@@ -116,6 +117,19 @@ fn restart_moved(site: &Site) {
         .into_iter()
         .filter(|it| moved.contains(&it.0))
         .for_each(|(_, host)| _ = site.stop(host));
+}
+
+/// Starts the nodes that were stopped before their removal had completed, if the others cannot serve without them.
+fn restart_removed(site: &Site) {
+    let members = site.members();
+    let listed = rosters(site, members.values().copied());
+    let is_listed =
+        |host| listed.iter().any(|it| !members.contains_key(&it.0) && it.1 == site.address(host));
+    for host in site.hosts(|it| !it.is_enabled && !it.is_lost && !it.right_line.is_empty()) {
+        if is_listed(host) && !health::serves(site) {
+            site.start(host, &site.host(host, |it| it.right_line.clone()));
+        }
+    }
 }
 
 /// Forgets the node on `host` while it still runs, if it has joined under another id than `id` and the majority needs it.

@@ -70,7 +70,15 @@ fn add_again(operator: &mut Operator, host: HostId) {
     if let Some(id) = id.filter(is_free).filter(|_| reaches_member(&site, host)) {
         sleep(operator.rng.span(SECOND..=10 * SECOND));
         site.state().members.insert(id, host);
-        site.run(0, &format!("members add {id}={}", site.address(host)));
+        let added = site.run(0, &format!("members add {id}={}", site.address(host)));
+        // The node is a former witness.
+        if added.output.contains("empty its directory") {
+            site.stop(host);
+            site.empty(host);
+            let line = site.joining_line(id, host);
+            site.start(host, &line);
+            site.host(host, |it| it.right_line = line);
+        }
     }
 }
 
