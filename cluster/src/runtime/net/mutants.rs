@@ -55,7 +55,7 @@ pub enum Bug {
     KeepsLostNodes,
     /// Empty nodes found a cluster although a node with data refuses their settings.
     FoundsWithOtherSettings,
-    /// A node accepts writes after it has learned that it was forgotten.
+    /// A node accepts writes after it has learned that it was forgotten, or is not listed.
     WritesWhenForgotten,
 }
 

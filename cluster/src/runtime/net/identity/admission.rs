@@ -232,13 +232,15 @@ impl Admission {
         // The marks of another lineage would make this node consider its own disk an old copy.
         self.compare_origins(peer, theirs, members)?;
         match (&self.disk, theirs) {
-            (Some(disk), Some(Declaration { own: Some(_), yours, .. }))
+            (Some(disk), Some(Declaration { own: Some(own), yours, .. }))
                 if !self.planted.is(Bug::ForgetsDisks) =>
             {
                 self.judge_own_disk(disk, peer, yours)?;
                 // A copy that runs alongside the original node must not take over the original's connection.
-                let known = disk.marks_of(peer).last().map(|mark| mark.boot);
-                known.map_or(Ok(()), |known| boot.check_not_twin(peer, known))?;
+                // A copy without the journal is another disk, although it continues the same incarnations.
+                let known =
+                    disk.marks_of(peer).pop().filter(|&it| own.is_among(&[it]) == Some(true));
+                known.map_or(Ok(()), |known| boot.check_not_twin(peer, known.boot))?;
             }
             _ => lock(&self.state).boots.observe(peer, boot)?,
         }

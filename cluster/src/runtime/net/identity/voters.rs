@@ -52,6 +52,8 @@ impl FromStr for Stored {
 pub(crate) struct KnownPeers<'a> {
     /// Whether the node has not been part of a cluster yet.
     pub(crate) is_new: bool,
+    /// Whether the directory has the lineage of a cluster, but no records.
+    pub(crate) has_lost_records: bool,
     pub(crate) roster: &'a RosterFile,
     /// Returns `true` for the node itself, and for the peers that it has met.
     pub(crate) has_met: &'a dyn Fn(NodeId) -> bool,
@@ -63,6 +65,12 @@ impl KnownPeers<'_> {
         let RosterFile { configured, changes, .. } = self.roster;
         configured.nodes().any(|(id, _)| !voters.contains(id) && !changes.is_forgotten(id))
             && changes.has_changes()
+    }
+
+    /// Returns `true` if the roster's changes or the `stored` voters have nodes besides `voters`.
+    fn has_had_peers(&self, stored: Option<&Stored>, voters: &Members) -> bool {
+        self.roster.changes.entries().any(|(id, _)| !voters.contains(id))
+            || stored.is_some_and(|it| !matches!(it, Stored::Ids(ids) if ids == voters))
     }
 
     /// Returns `true` if `next` only replaces ids that the node has never met, with at most one other such id.
@@ -165,7 +173,15 @@ pub(crate) fn replace(
     known: &KnownPeers<'_>,
 ) -> Result<Option<Pending>, DataDirError> {
     let is_sole = voters.count() == 1;
-    match &data_dir::parse(directory, FILE, LENGTH_MAX)? {
+    let stored = data_dir::parse(directory, FILE, LENGTH_MAX)?;
+    if is_sole && known.has_lost_records && known.has_had_peers(stored.as_ref(), voters) {
+        let found = "a cluster with further nodes, but has no journal".to_owned();
+        let expected = "a journal, because a node that lists only itself would elect a second leader: empty it, and \
+            start the node with `--join`";
+        let (path, expected) = (directory.to_owned(), expected.to_owned());
+        return Err(DataDirError::Foreign { path, found, expected });
+    }
+    match &stored {
         Some(Stored::Ids(previous)) if previous == voters => Ok(None),
         _ if known.is_new => store(directory, voters).map(|()| None),
         Some(stored @ Stored::Ids(previous))
@@ -220,7 +236,8 @@ mod tests {
         Members::new(ids.chars().map(|it| NodeId::new(it.to_digit(10).unwrap()))).unwrap()
     }
 
-    /// `met` has the ids of the known peers. `change` is a changed id, which is negative if it was forgotten.
+    /// `met` has the ids of the known peers, or is `new` or `lost` for a node without records.
+    /// `change` is a changed id, which is negative if it was forgotten.
     fn start(
         directory: &Path,
         ids: &str,
@@ -239,7 +256,12 @@ mod tests {
         replace(
             directory,
             &members(ids),
-            &KnownPeers { is_new: met == "new", roster: &roster, has_met },
+            &KnownPeers {
+                is_new: ["new", "lost"].contains(&met),
+                has_lost_records: met == "lost",
+                roster: &roster,
+                has_met,
+            },
         )
     }
 
@@ -264,6 +286,9 @@ mod tests {
             ("12378", "12345", "23", 0, false),
             ("178", "123", "new", 0, true),
             ("123", "1", "23", -3, false),
+            ("123", "1", "new", 0, true),
+            ("123", "1", "lost", 0, false),
+            ("1", "1", "lost", 1, true),
             ("1", "12", "2", 2, true),
         ] {
             let directory = tempfile::tempdir().unwrap();
@@ -276,6 +301,15 @@ mod tests {
             std::fs::remove_file(directory.path().join(FILE)).unwrap();
             start(next).unwrap();
         }
+    }
+
+    #[test]
+    fn sole_founder_needs_its_journal_once_another_node_has_joined() {
+        let directory = tempfile::tempdir().unwrap();
+        store(directory.path(), &members("1")).unwrap();
+        assert!(start(directory.path(), "1", "lost", 0).is_ok());
+        let error = start(directory.path(), "1", "lost", 2).unwrap_err();
+        assert!(error.to_string().contains("`--join`"), "{error}");
     }
 
     #[test]

@@ -224,6 +224,7 @@ impl ConnectorEvents for PeerLink {
         let objects = is_unlisted || is_for(Reason::Address);
         self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
         if self.admission.has_objection(self.to) && !Planted::ambient().is(Bug::FoundsUnasked) {
+            let is_unlisted = is_unlisted && !Planted::ambient().is(Bug::WritesWhenForgotten);
             (self.tell)(News::Refused { peer: self.to, is_unlisted });
         }
     }

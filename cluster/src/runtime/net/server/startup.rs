@@ -185,6 +185,7 @@ impl Setup {
         {
             let known = voters::KnownPeers {
                 is_new: claim.is_empty || self.is_undecided()?,
+                has_lost_records: claim.is_empty && disk.origin().has_lineage(),
                 roster: &file,
                 has_met: &|id| id == self.here || !disk.marks_of(id).is_empty(),
             };
