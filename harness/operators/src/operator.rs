@@ -20,6 +20,7 @@ const TRANSIENT: [Exit; 2] = [Exit::Code(69), Exit::Code(74)];
 
 /// The description of a directory from before a restore, or from before the cluster was created again.
 pub(crate) const EARLIER_CLUSTER: &str = "a directory of the earlier cluster";
+const WITHOUT_JOURNAL: &str = "a copy without the journal";
 
 /// The reason why the operator gave a procedure up.
 pub(crate) type Stalled = String;
@@ -236,6 +237,7 @@ impl Operator {
         }
         let mut choices = site.host(host, |it| it.copies.clone());
         choices.push(("an empty directory", Tree::empty()));
+        choices.extend(site.machine(host).copy(DATA).map(|it| (WITHOUT_JOURNAL, it)));
         if let Some(&other) = self.rng.pick(&site.hosts(|_| true)).filter(|&&other| other != host) {
             choices.extend(
                 site.machine(other).copy(DATA).map(|it| ("a directory of another machine", it)),
@@ -250,6 +252,9 @@ impl Operator {
             let own = site.machine(host).copy(DATA);
             site.host(host, |it| it.set_aside = own);
             site.machine(host).put(DATA, Some(&tree));
+            if name == WITHOUT_JOURNAL {
+                site.machine(host).put(&format!("{DATA}/journal"), None);
+            }
             name
         })
     }

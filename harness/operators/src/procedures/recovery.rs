@@ -188,9 +188,10 @@ fn join_with_old_directory(site: &Site, (id, host): (Id, HostId)) {
 fn start_empty_replacements(operator: &mut Operator, lost: &[(Id, HostId)]) -> Vec<HostId> {
     let site = operator.site.clone();
     let hosts = Vec::from_iter(lost.iter().map(|it| it.1));
-    // Nodes that list no survivor would found a cluster.
+    // Nodes that list no survivor would found a cluster. Nodes with `--join` would become members.
     if site.rarity.is_some()
         || !hosts.iter().all(|&host| reaches_member(&site, host))
+        || hosts.iter().any(|&host| site.host(host, |it| it.line.contains("--join")))
         || !operator.slips(Mistake::WrongDirectory, "empty replacements start before the survivors")
     {
         return Vec::new();
