@@ -169,6 +169,8 @@ impl<N: NetNode> ClientHandler<N> {
 impl<N: NetNode> Handler for ClientHandler<N> {
     fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
         self.connectors.on_ready(cx, event);
+        // The event may have delivered a new address. A further event must not report a failure at the old one.
+        self.follow_table();
     }
 
     fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
