@@ -217,7 +217,7 @@ impl Node for Bully {
 
     fn settings(config: &Config, members: &Members) -> Settings {
         // Majorities of different lists need not intersect.
-        config.settings().with("nodes", format_args!("{:?}", members.as_slice()))
+        config.settings().with(cluster::NODES_SETTING, format_args!("{:?}", members.as_slice()))
     }
 
     fn configured_voters(config: &Config, members: &Members) -> Option<Members> {

@@ -104,7 +104,7 @@ pub use contract::node::{
     UNLISTED_NODES,
 };
 #[doc(hidden)]
-pub use contract::node::{COMMITTED, GUEST, VOTERS};
+pub use contract::node::{COMMITTED, NODES_SETTING, NON_VOTER, VOTERS};
 pub use contract::port::{Port, ReplyTo, Sink};
 #[doc(hidden)]
 pub use contract::port_adapter::adapt_port;

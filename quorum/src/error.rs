@@ -8,7 +8,7 @@ pub enum Error {
     /// Too few of the key's replicas are believed live, or too few [agree on the time](Self::is_clock_drift). The error
     /// is returned without waiting for the timeout. Nothing was written.
     ///
-    /// A node that may have been removed from the store rejects writes with a `needed` of `u32::MAX`.
+    /// A node that is [excluded](ErrorKind::Excluded) also returns this variant.
     #[error("{}; nothing was written", unavailable(*live, *needed))]
     Unavailable {
         /// The number of replicas that the coordinator believes live. If enough are live but some are rebuilding, this
@@ -86,6 +86,8 @@ pub enum ErrorKind {
     TooLarge,
     /// The store reserves the key for its own use.
     ReservedKey,
+    /// The node rejects writes, because it may have been removed from the store. Another node may serve the write.
+    Excluded,
 }
 
 /// The reason for [`Error::EXCLUDED`].
@@ -112,7 +114,7 @@ fn too_large(bytes: usize, limit: usize) -> String {
 }
 
 impl Error {
-    /// The error of a node that may have been removed. No key has this many replicas.
+    /// The encoding of [`ErrorKind::Excluded`]. No key has this many replicas.
     pub(crate) const EXCLUDED: Self = Self::Unavailable { live: 0, needed: u32::MAX as usize };
 
     /// The encoding of [`ErrorKind::ReservedKey`]. An entry that is too large has at least one byte.
@@ -121,6 +123,7 @@ impl Error {
     /// Returns the cause of the error.
     pub fn kind(self) -> ErrorKind {
         match self {
+            Self::EXCLUDED => ErrorKind::Excluded,
             Self::Unavailable { .. } if self.is_clock_drift() => ErrorKind::ClockDrift,
             Self::Unavailable { .. } => ErrorKind::Unavailable,
             Self::Unknown { .. } => ErrorKind::Unknown,

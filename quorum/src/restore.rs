@@ -24,8 +24,8 @@ impl Router {
     ) -> Result<(Common, Self), CorruptRecords> {
         let corrupt =
             |position, problem: String| CorruptRecords { node: boot.id, position, problem };
-        let unfit = |problem| corrupt(CorruptRecords::CONFIGURATION, problem);
-        let mut common = Common::new(config, &boot).map_err(unfit)?;
+        let unfit = |position, problem: String| CorruptRecords::unfit(boot.id, position, &problem);
+        let mut common = Common::new(config, &boot).map_err(|problem| unfit(0, problem))?;
         let Boot { now, seed, records, .. } = boot;
         // Add jitter, so that nodes that boot together do not probe in lockstep.
         let jitter = Rng::from_seed(seed).span(Duration::ZERO..=config.probe_interval());
@@ -51,10 +51,11 @@ impl Router {
             if let Record::Spilled { table } = record
                 && node.replica.storage().spilled().is_none()
             {
-                return Err(unfit(format!(
+                let problem = format!(
                     "expected table {table:x}, but on-disk storage is not enabled; correct the options, so that they \
                      include `--disk-storage` or `Config::with_tables`"
-                )));
+                );
+                return Err(unfit(position, problem));
             }
             node.restore(env, record).map_err(|problem| corrupt(position, problem))?;
         }

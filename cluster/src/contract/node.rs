@@ -30,7 +30,11 @@ pub const COMMITTED: &str = "committed";
 
 /// The name of the gauge that is non-zero if a node's own configuration gives it no vote.
 #[doc(hidden)]
-pub const GUEST: &str = "guest";
+pub const NON_VOTER: &str = "non voter";
+
+/// The name of the setting that lists the [configured voters](Node::configured_voters).
+#[doc(hidden)]
+pub const NODES_SETTING: &str = "nodes";
 
 /// The name of the gauge with the number of voters in a node's configuration.
 #[doc(hidden)]
@@ -168,7 +172,8 @@ pub trait Node: Sized + Send + 'static {
     ///
     /// An empty node must not take that peer's silence for a failure, and found a cluster without it. A server calls this
     /// method like [`handle`](Node::handle), after each failed connection to that peer. `is_unlisted` is `true` if the peer
-    /// has just replied that it does not list this process. The default implementation does nothing.
+    /// has just replied that it does not know this process as a member: its list lacks the process, or neither of them has
+    /// joined yet. The default implementation does nothing.
     fn on_refused(
         &mut self,
         _now: Now,
@@ -349,24 +354,36 @@ pub struct Redirect {
 
 /// The error for a sequence of records that no run of the node could have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {problem}", self.subject())]
+#[error("{}", self.describe())]
 pub struct CorruptRecords {
     /// The node that owns the disk.
     pub node: NodeId,
-    /// The zero-based index of the offending record, or [`CONFIGURATION`](Self::CONFIGURATION).
+    /// The zero-based index of the offending record.
     pub position: usize,
     /// A description of the problem, including the expected content.
     pub problem: String,
 }
 
 impl CorruptRecords {
-    /// The position that means that the records are intact, but do not fit the node's configuration.
-    pub const CONFIGURATION: usize = usize::MAX;
+    /// The start of the `problem` of intact records. This type is exhaustive, so it cannot gain a field for that case.
+    const UNFIT: &str = "the settings do not fit the cluster: ";
 
-    fn subject(&self) -> String {
-        match self.position {
-            Self::CONFIGURATION => format!("the settings of {} do not fit its cluster", self.node),
-            position => format!("record {position} on the disk of {}", self.node),
+    /// Returns the error for intact records that conflict with the node's configuration, from `position` onwards.
+    #[doc(hidden)]
+    pub fn unfit(node: NodeId, position: usize, problem: &str) -> Self {
+        Self { node, position, problem: [Self::UNFIT, problem].concat() }
+    }
+
+    /// Returns `true` if the records are intact, but conflict with the node's configuration.
+    pub(crate) fn is_unfit(&self) -> bool {
+        self.problem.starts_with(Self::UNFIT)
+    }
+
+    fn describe(&self) -> String {
+        let Self { node, position, problem } = self;
+        match self.is_unfit() {
+            true => format!("{node}: {problem}"),
+            false => format!("record {position} on the disk of {node}: {problem}"),
         }
     }
 }

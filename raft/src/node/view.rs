@@ -205,7 +205,7 @@ impl<S: StateMachine> Raft<S> {
             ("commands repeated", self.counts.repeats),
             ("messages dropped", self.counts.dropped),
             (cluster::DISK_REPLACED, u64::from(self.recognition() == MemberStatus::Replaced)),
-            (cluster::GUEST, u64::from(self.recognition() == MemberStatus::Guest)),
+            (cluster::NON_VOTER, u64::from(self.recognition() == MemberStatus::Guest)),
             (cluster::CATCHING_UP, u64::from(self.is_catching_up())),
             ("votes withheld", self.counts.withheld),
             ("impostors ignored", self.counts.impostors),

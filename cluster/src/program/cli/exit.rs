@@ -7,7 +7,7 @@ use crate::runtime::call::{CallError, ConnectionErrors};
 use crate::runtime::net::process::NodeDown;
 use crate::runtime::net::{RosterError, StartError};
 use crate::runtime::threads::Refusal;
-use crate::{CorruptRecords, InvalidConfig, TooLong};
+use crate::{InvalidConfig, TooLong};
 
 /// The exit code of a failed command.
 ///
@@ -79,7 +79,7 @@ impl Exit {
                 (
                     Some(Failure::Fallen(NodeDown::Down { refusal: Refusal::Records(it), .. })),
                     _,
-                ) if it.position == CorruptRecords::CONFIGURATION => Some(Self::Usage),
+                ) if it.is_unfit() => Some(Self::Usage),
                 (_, Some(Unhealthy::Refused)) => Some(Self::Refused),
                 (_, Some(Unhealthy::Silent)) => Some(Self::Unavailable),
                 _ => error.is::<InvalidConfig>().then_some(Self::Usage),

@@ -23,7 +23,7 @@ use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::runtime::lock;
 use crate::runtime::store::OpenError;
-use crate::{InvalidConfig, Members, NodeId, Settings};
+use crate::{InvalidConfig, Members, NODES_SETTING, NodeId, Settings};
 
 /// The maximum length of a value. Longer values are truncated and suffixed with a hash, so that a declaration fits into
 /// the first frame.
@@ -42,8 +42,6 @@ const SKIPPED: &str = "@skip";
 /// The advice for a node whose skipped entries differ from those of the majority.
 const OTHER_SKIPS: &str = "keep this directory, and complete \"A command that no node can read\" in the manual on every \
     node, including spares. Only if the other nodes serve, you can instead replace this node as after a lost disk";
-/// The setting that has the [configured voters](crate::Node::configured_voters).
-const NODES: &str = "nodes";
 /// The name that a declaration has if the sender [has stored its voters](crate::Node::has_stored_voters).
 const RECONFIGURED: &str = "@voters";
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
@@ -282,7 +280,7 @@ impl Admission {
         }
         for (name, own) in lock(&self.settings).iter() {
             let Some(value) = theirs.setting(name) else { continue };
-            if value != own && (*name != NODES || self.compares_lists(theirs)) {
+            if value != own && (*name != NODES_SETTING || self.compares_lists(theirs)) {
                 let has_data = theirs.is_current() && !theirs.is_undecided();
                 if has_data && !self.planted.is(Bug::FoundsWithOtherSettings) {
                     self.note_answer(peer, Answer::Objects);
@@ -443,7 +441,7 @@ impl Admission {
     /// Records that `subject` differs on `peer`, and returns the refusal.
     fn mismatch(&self, peer: NodeId, subject: Subject, own: &str, theirs: &str) -> Refused {
         let (name, remedy) = match subject {
-            Subject::Setting(name @ NODES) => (
+            Subject::Setting(name @ NODES_SETTING) => (
                 name,
                 "correct the options of this node, or add it with `--join` in place of its list",
             ),
@@ -541,7 +539,7 @@ mod tests {
             if has_stored {
                 disk.note_stored_voters().unwrap();
             }
-            let (settings, disk) = (vec![(NODES, id.to_string())], (Some(disk), false));
+            let (settings, disk) = (vec![(NODES_SETTING, id.to_string())], (Some(disk), false));
             Admission::new(NodeId::new(id), settings, disk, Planted::default(), |_| {})
         };
         for (has_stored, is_other_empty) in [(false, false), (true, false), (true, true)] {

@@ -46,7 +46,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("committed", Gauge, "The commit index"),
     ("applied", Gauge, "The index of the last applied entry"),
     ("catching_up", Gauge, "1 while the node follows a leader, but has not caught up since it started"),
-    ("guest", Gauge, "1 if the node knows that it is a learner or a spare"),
+    ("non_voter", Gauge, "1 if the node knows that it is a learner or a spare"),
     ("voters", Gauge, "Voters in the configuration"),
     ("learners", Gauge, "Learners in the configuration"),
     ("witnesses", Gauge, "Witnesses in the configuration"),

@@ -18,7 +18,7 @@ use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RECOVERING_FILE;
 use crate::net::transport::context::NetContext;
-use crate::{DISK_REPLACED, GUEST, LAST_INDEX, LAST_TERM, NodeId, VOTERS};
+use crate::{DISK_REPLACED, LAST_INDEX, LAST_TERM, NON_VOTER, NodeId, VOTERS};
 
 /// The number of times that a round asks the addresses that it has learned so far.
 const HOPS: usize = 3;
@@ -141,7 +141,7 @@ fn first_serving(
 /// Returns `false` for an empty node, a replacement without a vote, a learner, and a spare that knows of its removal.
 fn may_vote(gauges: &Gauges) -> bool {
     gauge(gauges, LAST_INDEX) != Some(0)
-        && [GUEST, DISK_REPLACED].iter().all(|it| gauge(gauges, it).unwrap_or(0) == 0)
+        && [NON_VOTER, DISK_REPLACED].iter().all(|it| gauge(gauges, it).unwrap_or(0) == 0)
 }
 
 fn gauge(gauges: &Gauges, name: &str) -> Option<u64> {
@@ -202,7 +202,9 @@ mod tests {
     #[test]
     fn node_may_vote_unless_its_gauges_show_otherwise() {
         assert!(may_vote(&Gauges::new()), "the node has not replied, or runs an earlier release");
-        for (name, votes, abstains) in [(LAST_INDEX, 1, 0), (GUEST, 0, 1), (DISK_REPLACED, 0, 1)] {
+        for (name, votes, abstains) in
+            [(LAST_INDEX, 1, 0), (NON_VOTER, 0, 1), (DISK_REPLACED, 0, 1)]
+        {
             let found = [votes, abstains].map(|it| may_vote(&vec![(name.to_owned(), it)]));
             assert_eq!(found, [true, false], "{name}");
         }
