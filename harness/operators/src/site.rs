@@ -251,7 +251,16 @@ impl Site {
     }
 
     pub(crate) fn address(&self, host: HostId) -> String {
-        let prefix = if self.uses_names { "db-" } else { "10.0.0." };
+        self.spell_address(host, self.uses_names)
+    }
+
+    /// Like [`address`](Self::address), but with the IP address in place of the name, or the reverse.
+    pub(crate) fn alias(&self, host: HostId) -> String {
+        self.spell_address(host, !self.uses_names)
+    }
+
+    fn spell_address(&self, host: HostId, is_name: bool) -> String {
+        let prefix = if is_name { "db-" } else { "10.0.0." };
         format!("{prefix}{host}:{}", self.host(host, |it| it.port))
     }
 

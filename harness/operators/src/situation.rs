@@ -53,9 +53,10 @@ impl Bystander {
         use Procedure::*;
         match (self.situation, self.operator.site.program) {
             (Situation::Spare, _) => false,
-            // A change of the layout and a rebuild need all listed nodes, and so does the first change of `bully`.
-            (_, Program::Bully | Program::Quorum) => true,
+            // A join, a change of the layout and a rebuild need all listed nodes, and so does the first change of `bully`.
+            (Situation::LostSpare, Program::Quorum) => ![Restart, Readdress].contains(&procedure),
             (Situation::LostSpare, _) => false,
+            (_, Program::Bully | Program::Quorum) => procedure != Restart,
             (Situation::Unrenewed, _) if procedure == Restart => true,
             // The other procedures take a further member down, or may name this node.
             _ => ![Restart, Add, Remove, Swap].contains(&procedure),

@@ -1,25 +1,47 @@
 //! The last step of a join.
 
+use std::time::Duration;
+
 use cluster::NodeId;
 
 use crate::{CallError, CallErrorKind, Change, Handle, StateMachine};
 
+/// The time that the nodes have for naming the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The reason why an attempt to complete a join has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PromotionError {
+    #[error("no node knows a leader")]
+    Leaderless,
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
 impl<S: StateMachine> Handle<S> {
-    /// Makes the joining node `here` a voter, or renews it if it replaces a lost voter.
-    pub(crate) fn promote(&self, here: NodeId) -> Result<(), CallError> {
+    /// Makes the joining node `here` a voter, or renews it if it replaces a lost voter. A learner stays a learner.
+    pub(crate) fn promote(&self, here: NodeId) -> Result<(), PromotionError> {
+        let leader = self.find_leader().ok_or(PromotionError::Leaderless)?;
+        if self.status(leader).wait()?.configuration.learners().contains(&here) {
+            return Ok(());
+        }
         let status = self.status(here).wait()?;
         match self.change(Change::AddVoter(here)).wait() {
-            Ok(configuration) if configuration.votes_on(here, status.disk) => Ok(()),
+            Ok(configuration) if configuration.votes_on(here, status.disk) => {}
             // Adding a voter again succeeds without effect while the leader has not seen its new disk.
-            Ok(_) => self.change(Change::Renew(here)).wait().map(drop),
+            Ok(_) => drop(self.change(Change::Renew(here)).wait()?),
             // The leader refuses to add a witness that votes already.
             Err(error)
                 if error.kind() == CallErrorKind::Witness
-                    && status.configuration.votes_on(here, status.disk) =>
-            {
-                Ok(())
-            }
-            Err(error) => Err(error),
+                    && status.configuration.votes_on(here, status.disk) => {}
+            Err(error) => return Err(error.into()),
         }
+        Ok(())
+    }
+
+    fn find_leader(&self) -> Option<NodeId> {
+        let brief = self.with_timeout(LEADER_TIMEOUT);
+        let calls = Vec::from_iter(self.members().iter().map(|&node| brief.status(node)));
+        calls.into_iter().find_map(|call| call.wait().ok()?.leader)
     }
 }

@@ -1,19 +1,15 @@
 //! The subcommands that send requests to a running cluster.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
 use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
 use raft::protocol::{Kind, Raft};
-use raft::{Call, CallError, Change, Client, Configuration, MemberStatus};
+use raft::{Call, CallError, CallErrorKind, Change, Client, Configuration};
 
 use crate::program::map::Map;
-
-/// The time that a voter has for reporting whether it has lost its disk.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn exit(error: &anyhow::Error) -> Exit {
     match error.downcast_ref() {
@@ -231,14 +227,18 @@ impl Members {
             .inspect_err(|_| node.report_unfinished())
     }
 
-    /// Like `add`, this also renews the voters that run with a new disk.
     fn set_voters(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut configuration = self.commit(Change::Voters(nodes.iter().copied().collect()))?;
-        let client = client(&self.whom)?.with_timeout(STATUS_TIMEOUT.min(self.whom.timeout));
-        for (node, call) in Vec::from_iter(nodes.iter().map(|&it| (it, client.status(it)))) {
-            if call.wait().is_ok_and(|it| it.recognition == MemberStatus::Replaced) {
-                configuration = self.commit(Change::Renew(node))?;
-            }
+        // The leader renews a voter that is added again if it runs with a new disk.
+        for &node in nodes {
+            configuration = self.commit(Change::AddVoter(node)).or_else(|error| {
+                let is_witness = |it: &CallError| it.kind() == CallErrorKind::Witness;
+                if error.downcast_ref().is_some_and(is_witness) {
+                    Ok(configuration)
+                } else {
+                    Err(error)
+                }
+            })?;
         }
         Ok(say!("{configuration}")?)
     }

@@ -21,7 +21,9 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         0,
         &[&format!("n{id} is listed at {address}")],
     )?;
-    tester.expect(&format!("members add {UNKNOWN}={address}"), failed, &[&address])?;
+    for taken in [&address, &site.alias(host)] {
+        tester.expect(&format!("members add {UNKNOWN}={taken}"), failed, &[taken])?;
+    }
     tester.expect(&format!("members add {id}=db-{UNKNOWN}:7001"), failed, &["move"])?;
     tester.expect(&format!("members move {UNKNOWN}=db-{UNKNOWN}:7001"), failed, &["n99"])?;
     ensure!(
@@ -87,6 +89,14 @@ fn check_roles(tester: &mut Tester) -> Outcome {
     if tester.rng.below(2) == 0 {
         tester.expect(&format!("members demote {id}"), 0, &[&format!("learners=({id})")])?;
         expect_counts(tester, count - 1, 1)?;
+        if tester.rng.below(2) == 0 {
+            // A replacement keeps the role.
+            site.stop(host);
+            site.empty(host);
+            site.start(host, &site.joining_line(id, host));
+            tester.eventually(|| same("the learner's readiness", site.is_ready(host), true))?;
+            expect_counts(tester, count - 1, 1)?;
+        }
         sleep(SECOND);
         let table = tester.expect("status", 0, &[])?;
         ensure!(row(&table, &name)?.concat().ends_with("learner"), "`status` prints {table:?}");
