@@ -96,6 +96,11 @@ pub trait Node: Sized + Send + 'static {
     /// then do not congest a slow link.
     const IGNORES_DUPLICATES: bool = false;
 
+    /// Whether a node can acknowledge a write without contacting a peer.
+    ///
+    /// If it can, a server that starts with edited [`settings`](Node::settings) rejects writes until a peer has accepted them.
+    const WRITES_ALONE: bool = false;
+
     /// The configuration, which is the same on all nodes of a cluster.
     type Config: Clone + Debug + Send + 'static;
     /// A request from a client.

@@ -18,6 +18,7 @@ use super::promotion;
 use super::recovery::Recovery;
 use super::rivals::Rivals;
 use super::roles::Roles;
+use super::ticker::Edits;
 use super::unlisted::CallerCheck;
 use crate::net::address::{self, Address, Resolve};
 use crate::net::error::StartError;
@@ -27,6 +28,7 @@ use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
 use crate::net::identity::origin::Origin;
+use crate::net::identity::settings::EditedSettings;
 use crate::net::identity::{lineage, skips, voters};
 use crate::net::limits::Limits;
 use crate::net::logging;
@@ -75,7 +77,7 @@ pub(crate) struct Startup {
     /// Whether the node is configured to found a cluster that exists already.
     pub(crate) is_late: bool,
     pub(crate) caller_checks: Vec<CallerCheck>,
-    pub(crate) provisional_voters: Option<voters::Provisional>,
+    pub(crate) edits: Edits,
     pub(crate) recovery: Option<Arc<Recovery>>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
@@ -177,7 +179,7 @@ impl Setup {
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
-        let (mut caller_checks, mut provisional_voters) = (Vec::<CallerCheck>::new(), None);
+        let (mut caller_checks, mut edits) = (Vec::<CallerCheck>::new(), Edits::default());
         if let Some((data_dir, disk)) = &claim.directory
             && let Some(configured) = protocol.configured_voters(&members)
             && !disk.has_stored_voters()
@@ -195,7 +197,7 @@ impl Setup {
                 }
                 Some(voters::Pending::Provisional(list)) => {
                     list.check_peers(&self.fetch_peers(&*protocol, &file.roster())?)?;
-                    provisional_voters = Some(list);
+                    edits.voters = Some(list);
                 }
                 None => {}
             }
@@ -223,6 +225,10 @@ impl Setup {
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !is_late && !file.changes.has_changes();
         let declared = admission::declared(&self.settings, may_found)?;
+        if let Some(directory) = directory.filter(|_| protocol.writes_alone()) {
+            let lasting = admission::declared(&self.settings, false)?;
+            edits.settings = EditedSettings::detect(directory, &lasting, members.count() == 1)?;
+        }
         Ok(Startup {
             setup: self,
             protocol,
@@ -232,7 +238,7 @@ impl Setup {
             claim,
             is_late,
             caller_checks,
-            provisional_voters,
+            edits,
             recovery,
             declared,
         })
