@@ -191,7 +191,7 @@ impl<S: StateMachine> Node for Raft<S> {
     }
 
     fn problem(&self) -> Option<String> {
-        self.unlisted_member()
+        self.unlisted_member().or_else(|| self.awaited_restore())
     }
 
     fn message_size(message: &Message<S::Command>) -> usize {

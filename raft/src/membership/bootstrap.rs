@@ -131,6 +131,18 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
+    /// Describes the state of a node that was [restored without data](crate::backup::Restore::other), and has found no leader.
+    pub(crate) fn awaited_restore(&self) -> Option<String> {
+        let waits = self.identities.metadata.founded
+            && self.leader.is_none()
+            && self.log.last_index() == LogIndex::ZERO
+            && self.log.last().term.generation() != self.term.generation();
+        waits.then(|| {
+            "waits for the restored data: start the node that was restored from the backup file"
+                .into()
+        })
+    }
+
     /// Returns the initial configuration with the voters' disk ids.
     fn founded_configuration(&self) -> Configuration {
         let own = self.identities.metadata.own.disk;

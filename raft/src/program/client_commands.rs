@@ -270,6 +270,13 @@ fn explain(change: &Change, error: &CallError) -> Option<String> {
         (Change::Replace { old, new }, UnfitMember) => {
             format!("{old} must be a voter other than {new}")
         }
+        (Change::AddWitness(node) | Change::Replace { new: node, .. }, _)
+            if error.kind() == CallErrorKind::Witness =>
+        {
+            format!(
+                "{node} cannot take that role (a new witness must start with `--nodes`, not `--join`)"
+            )
+        }
         (Change::Renew(node), UnfitMember) => format!("{node} is not a voter (use `members add`)"),
         (
             Change::AddVoter(node)

@@ -155,7 +155,10 @@ fn lists_are_current(site: &Site, is_intact: impl Fn(&HostId) -> bool) -> bool {
 /// Lets `id` vote with its new disk, if the program needs a command for that.
 pub(crate) fn renew(operator: &mut Operator, id: Id) -> Result<(), Stalled> {
     match operator.site.program {
-        Program::Raft => operator.command(0, &format!("members renew {id}")).map(drop),
+        Program::Raft => {
+            let verb = ["renew", "renew", "add", "promote"][operator.rng.clone().fork(0).index(4)];
+            operator.command(0, &format!("members {verb} {id}")).map(drop)
+        }
         Program::Dlock => operator.command(0, &format!("readmit {id}")).map(drop),
         Program::Bully | Program::Quorum => Ok(()),
     }
