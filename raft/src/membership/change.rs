@@ -60,14 +60,7 @@ impl<S: StateMachine> Raft<S> {
             return Err(Error::ChangeInProgress);
         }
         let change = match change {
-            Change::AddVoter(node) | Change::Promote(node) if self.has_lost_disk(*node) => {
-                &Change::Renew(*node)
-            }
-            Change::AddWitness(node)
-                if self.has_lost_disk(*node) && self.configuration().witnesses().contains(node) =>
-            {
-                &Change::Renew(*node)
-            }
+            Change::AddVoter(node) if self.has_lost_disk(*node) => &Change::Renew(*node),
             change => change,
         };
         let next = self.next_configuration(change)?;

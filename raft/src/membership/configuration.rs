@@ -452,8 +452,7 @@ pub enum Change {
     /// have a witness's disk, it receives no entries, which its [`Status`](crate::Status) and gauges show. Adding it
     /// again or promoting it is then rejected.
     AddLearner(NodeId),
-    /// Promotes a learner to a voter. The node keeps its kind. For a voter that has lost its disk, this is equivalent to
-    /// `Renew`.
+    /// Promotes a learner to a voter. The node keeps its kind.
     Promote(NodeId),
     /// Demotes a voter to a learner. The node keeps its kind.
     Demote(NodeId),
@@ -476,7 +475,7 @@ pub enum Change {
     /// remain witnesses.
     Voters(BTreeSet<NodeId>),
     /// Adds the node as a voting [witness](crate::Kind::Witness). Rejected if the node is a full replica or reports a
-    /// full replica's disk. For a witness that has lost its disk, this is equivalent to `Renew`.
+    /// full replica's disk.
     AddWitness(NodeId),
 }
 

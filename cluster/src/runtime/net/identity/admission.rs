@@ -289,10 +289,18 @@ impl Admission {
                     self.note_answer(peer, Answer::Objects);
                 }
                 let value = value.replace(char::is_control, "");
-                return Err(self.mismatch(peer, Subject::Setting(name), own, &value));
+                // Empty nodes must not make a node with data exit, because they could then found a cluster.
+                return Err(match theirs.is_undecided() && !self.is_empty() {
+                    true => self.refuse_difference(peer, name, own, &value),
+                    false => self.mismatch(peer, Subject::Setting(name), own, &value),
+                });
             }
         }
         Ok(())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.disk.as_ref().is_none_or(|disk| disk.origin().is_undecided())
     }
 
     fn has_stored_voters(&self) -> bool {
@@ -302,8 +310,7 @@ impl Admission {
     /// Returns `false` if either node has stored its voters, because each of its messages then overrides the other's list.
     /// An empty node still needs the same list, or it could elect a leader before the first such message.
     fn compares_lists(&self, theirs: &Declaration) -> bool {
-        let is_empty = self.disk.as_ref().is_none_or(|disk| disk.origin().is_undecided());
-        is_empty
+        self.is_empty()
             || theirs.is_undecided()
             || !self.has_stored_voters() && theirs.setting(RECONFIGURED).is_none()
     }
@@ -455,6 +462,10 @@ impl Admission {
         let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}: {remedy}"));
         lock(&self.state).mismatches.insert(peer, (platform::now(), subject, mismatch));
         self.has_differed.store(true, Ordering::Relaxed);
+        self.refuse_difference(peer, name, own, theirs)
+    }
+
+    fn refuse_difference(&self, peer: NodeId, name: &str, own: &str, theirs: &str) -> Refused {
         let here = self.here;
         let detail = format!("the setting `{name}` differs: {here} has {own}; {peer} has {theirs}");
         Refused::new(Reason::Cluster, detail)
