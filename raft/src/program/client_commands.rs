@@ -189,7 +189,7 @@ impl Members {
             Wish::Demote { node } => self.change(Change::Demote(*node)),
             Wish::Remove { node } => self.change(Change::Remove(*node)),
             Wish::Renew { node } => self.change(Change::Renew(*node)),
-            Wish::Voters { nodes } => self.set_voters(nodes),
+            Wish::Voters { nodes } => self.change(Change::Voters(nodes.iter().copied().collect())),
             Wish::Forget { node } => {
                 self.whom.remove_member::<Raft<Map>, _>(*node, |node, is_listed| {
                     match self.commit(Change::Remove(node)) {
@@ -227,24 +227,36 @@ impl Members {
             .inspect_err(|_| node.report_unfinished())
     }
 
-    fn set_voters(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
-        let mut configuration = self.commit(Change::Voters(nodes.iter().copied().collect()))?;
-        // The leader renews a voter that is added again if it runs with a new disk.
-        for &node in nodes {
-            configuration = self.commit(Change::AddVoter(node)).or_else(|error| {
-                let is_witness = |it: &CallError| it.kind() == CallErrorKind::Witness;
-                if error.downcast_ref().is_some_and(is_witness) {
-                    Ok(configuration)
-                } else {
-                    Err(error)
-                }
-            })?;
+    /// Commits `change`, and renews the voters that it names if they run with a new disk.
+    fn change(&self, change: Change) -> anyhow::Result<()> {
+        let voters = match &change {
+            Change::AddVoter(node)
+            | Change::AddWitness(node)
+            | Change::Promote(node)
+            | Change::Replace { new: node, .. } => vec![*node],
+            Change::Voters(nodes) => Vec::from_iter(nodes.iter().copied()),
+            Change::AddLearner(_) | Change::Demote(_) | Change::Remove(_) | Change::Renew(_) => {
+                Vec::new()
+            }
+        };
+        let (mut configuration, client) = (self.commit(change)?, client(&self.whom)?);
+        // A node may still be starting.
+        let survey = || {
+            let calls = Vec::from_iter(voters.iter().map(|&node| client.status(node)));
+            let replies = Vec::from_iter(calls.into_iter().map(Call::wait));
+            if replies.iter().all(Result::is_ok) { Ok(replies) } else { Err(replies) }
+        };
+        let (Ok(replies) | Err(replies)) = self.whom.retry(survey, |_| true);
+        for (&node, reply) in voters.iter().zip(replies) {
+            match reply {
+                Ok(status) if configuration.votes_on(node, status.disk) => {}
+                Ok(_) => configuration = self.commit(Change::Renew(node))?,
+                Err(_) => cluster::cli::complain!(
+                    "warning: {node} does not respond: if it has lost its disk, start it and use `members renew`"
+                ),
+            }
         }
         Ok(say!("{configuration}")?)
-    }
-
-    fn change(&self, change: Change) -> anyhow::Result<()> {
-        Ok(say!("{}", self.commit(change)?)?)
     }
 
     fn commit(&self, change: Change) -> anyhow::Result<Arc<Configuration>> {
