@@ -23,6 +23,7 @@ mod manager;
 mod manual;
 mod output;
 mod peers;
+mod problems;
 mod recover;
 mod redis;
 mod serving;

@@ -6,7 +6,7 @@ use cluster::NodeId;
 
 use crate::{CallError, CallErrorKind, Change, Handle, StateMachine};
 
-/// The time that the nodes have for naming the leader.
+/// The time that a node has for naming the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why an attempt to complete a join has failed.
@@ -41,7 +41,6 @@ impl<S: StateMachine> Handle<S> {
 
     fn find_leader(&self) -> Option<NodeId> {
         let brief = self.with_timeout(LEADER_TIMEOUT);
-        let calls = Vec::from_iter(self.members().iter().map(|&node| brief.status(node)));
-        calls.into_iter().find_map(|call| call.wait().ok()?.leader)
+        self.members().iter().find_map(|&node| brief.status(node).wait().ok()?.leader)
     }
 }

@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 
 use super::manager::{BOOT, Watchdog, notify};
 use super::output::{FlushOnDrop, Output, detached_stderr};
+use super::problems::ProblemLog;
 use super::values::listen_address;
 use super::{Failure, Peers, mebibytes, node};
 use crate::runtime::net::node_list::{Contact, clean, list};
@@ -295,7 +296,7 @@ impl<N: NetNode> Running<N> {
     pub fn until_told(self, hand_over: impl FnOnce(&Server<N>)) -> Result<(), Failure> {
         let node = self.server.id();
         let (mut was_up, mut led, mut counts) = (false, None, true);
-        let (mut watchdog, mut problem) = (Watchdog::new(), None);
+        let (mut watchdog, mut problems) = (Watchdog::new(), ProblemLog::default());
         while receive(&self.told, GLANCE) == Err(RecvTimeoutError::Timeout) {
             NodeDown::look(&self.server).inspect_err(|down| error!(target: TARGET, "{down}"))?;
             if let Some(mismatch) = self.server.mismatch() {
@@ -318,11 +319,9 @@ impl<N: NetNode> Running<N> {
             if let (NodeState::Up(standing), Some(report)) = (state, report) {
                 tell_leader(node, standing, &mut led);
                 let is_replaced = report.gauge(DISK_REPLACED).is_some_and(|count| count > 0);
-                let latest = report.problem;
-                if let Some(latest) = latest.as_ref().filter(|_| latest != problem) {
-                    warn!(target: TARGET, %node, "{latest}");
+                if let Some(problem) = problems.update(report.problem, platform::now()) {
+                    warn!(target: TARGET, %node, "{problem}");
                 }
-                problem = latest;
                 if is_replaced == counts {
                     counts = !counts;
                     match counts {

@@ -11,8 +11,9 @@ use crate::net::identity::data_dir::{self, DataDirError, JOINING_FILE};
 use crate::net::logging;
 use crate::runtime::spawn_thread;
 
-/// The delay between two attempts.
+/// The delay after the first attempt. It grows with each attempt, because a failed call may log a warning.
 const RETRY: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// The text of the marker if the node is to be promoted without a call of the application. Otherwise the marker is empty,
 /// and stays if the application adds the node by other means, perhaps as a learner.
@@ -60,12 +61,12 @@ impl Promotion {
         self.is_pending.store(true, Ordering::Relaxed);
         let this = Arc::clone(self);
         let run = move || {
-            for attempt in (1u64..).take_while(|_| this.is_pending()) {
+            for attempt in (1u32..).take_while(|_| this.is_pending()) {
                 let Err(error) = add() else { return this.finish(&marker) };
                 if attempt.is_power_of_two() {
                     logging::not_promoted(this.node, &error);
                 }
-                platform::thread::sleep(RETRY);
+                platform::thread::sleep(RETRY_MAX.min(RETRY * attempt));
             }
         };
         spawn_thread("join", Box::new(run)).map(drop)
