@@ -31,7 +31,7 @@ pub struct Violation {
     pub what: String,
 }
 
-/// "At most one leader can be elected in a given term."
+/// "At most one leader can be elected in a given term." No node follows another one in that term.
 pub const ELECTION_SAFETY: &str = "election safety";
 /// "A leader never overwrites or deletes entries in its log; it only appends new entries."
 pub const LEADER_APPEND_ONLY: &str = "leader append-only";
@@ -150,6 +150,12 @@ impl<S: StateMachine> Monitor<S> {
         seen.applied = node.applied_index();
         if new_leader {
             self.welcome(id, seen)?;
+        }
+        if let Some((followed, &elected)) = node.leader.zip(self.leaders.get(&seen.term))
+            && followed != elected
+        {
+            let what = format!("{id} follows {followed} in {}, which {elected} leads", seen.term);
+            return violated(ELECTION_SAFETY, what);
         }
         self.compare_commit(id, node, seen)?;
         seen.configured.check(id, node)?;

@@ -170,9 +170,13 @@ impl Kernel for Calls {
         self.shared.lock().state.processes[self.pid].arguments.clone()
     }
 
-    fn print(&self, _: Stream, bytes: &[u8]) {
+    fn print(&self, stream: Stream, bytes: &[u8]) {
         if let Ok(mut inner) = self.live() {
-            inner.state.processes[self.pid].output += &String::from_utf8_lossy(bytes);
+            let process = &mut inner.state.processes[self.pid];
+            process.output += &String::from_utf8_lossy(bytes);
+            if matches!(stream, Stream::Output) {
+                process.standard_output.extend(bytes);
+            }
         }
     }
 

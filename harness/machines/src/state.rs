@@ -53,6 +53,7 @@ pub(crate) struct ProcessState {
     pub(crate) writes_left: Option<u32>,
     /// Standard output and standard error, interleaved.
     pub(crate) output: String,
+    pub(crate) standard_output: Vec<u8>,
 }
 
 pub(crate) enum Opened {

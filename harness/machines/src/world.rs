@@ -321,6 +321,11 @@ impl Process {
         self.with(|process| process.output.clone())
     }
 
+    /// Returns the bytes of standard output so far.
+    pub fn standard_output(&self) -> Vec<u8> {
+        self.with(|process| process.standard_output.clone())
+    }
+
     /// Waits for at most `timeout` until the process ends.
     pub fn wait(&self, timeout: Duration) -> Option<Exit> {
         let has_exited = self.with(|process| Arc::clone(&process.has_exited));

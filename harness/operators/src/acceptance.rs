@@ -4,6 +4,7 @@
 //! each command, and compare outputs, exit codes, metrics, logs and latencies with the manual. Each seed brings another
 //! cluster: one that was restored, has replaced its founders, or has other options.
 
+mod backups;
 mod candidates;
 mod catalogue;
 mod commands;
@@ -61,6 +62,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (3, ("a node's absence is handled wrongly", failover::check)),
         (1, ("an outage is reported wrongly", failover::check_outage)),
         (1, ("a change of the members misbehaves", members::check)),
+        (is_raft + is_dlock + is_quorum, ("a backup misbehaves", backups::check)),
         (1, ("the cluster misbehaves under load", load::check)),
         // The nodes of `raft` and the Redis ports are clients of the other nodes.
         (1 - is_raft.max(has_redis), ("a full node misbehaves", limits::check_clients)),
@@ -79,6 +81,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (3 * has_candidates, ("a candidate misbehaves", candidates::check)),
         (3 * is_dlock, ("a lock misbehaves", locks::check)),
         (is_quorum, ("the store miscounts", store::check)),
+        (is_quorum, ("a request outlasts its timeout", store::check_timeouts)),
         (is_quorum, ("concurrent writes misbehave", store::check_contention)),
         (3 * has_redis, ("the Redis port misbehaves", redis::check)),
         (3 * has_redis, ("a Redis command fails without a fault", redis::check_random)),

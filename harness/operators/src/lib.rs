@@ -16,6 +16,7 @@ mod datacentres;
 pub mod embedded;
 mod failure;
 mod faults;
+mod floods;
 mod health;
 mod ledger;
 pub mod lock_client;

@@ -42,6 +42,11 @@ impl Program {
         matches!(self, Self::Raft | Self::Dlock)
     }
 
+    /// Returns the exit code for a negative result, and for a failure without a more specific code.
+    pub(crate) fn negative_code(self) -> u8 {
+        if self == Self::Dlock { 75 } else { 1 }
+    }
+
     /// Draws the options of the Redis port. A third of the runs have one.
     pub(crate) fn draw_redis_options(self, rng: &mut Rng) -> String {
         let keyspace = ["register", "cell", "cell", "latest"][rng.index(4)];

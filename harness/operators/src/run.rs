@@ -15,7 +15,7 @@ use crate::plan::{Mistake, Plan, Procedure, Step};
 use crate::report::Report;
 use crate::site::{DATA, GLANCE, SECOND, Site};
 use crate::situation::Bystander;
-use crate::{acceptance, faults, health, procedures, repair};
+use crate::{acceptance, faults, floods, health, procedures, repair};
 
 /// Separates the choices of the acceptance tests from those of the plan.
 const ACCEPTANCE_STREAM: u64 = 0xACCE;
@@ -23,7 +23,9 @@ const ACCEPTANCE_STREAM: u64 = 0xACCE;
 /// Executes `plan`.
 pub fn run(plan: &Plan) -> Report {
     let own = plan.clone();
-    Report::of(plan.seed, move |world| control(world, &own))
+    let mut report = Report::of(plan.seed, move |world| control(world, &own));
+    report.failure = report.failure.or_else(|| floods::find(&report.log));
+    report
 }
 
 /// Removes steps, mistakes and faults from `plan` for as long as it breaks the same rule as in `report`.

@@ -268,6 +268,10 @@ impl Choice {
         }
         chosen.append(others);
         chosen.truncate(replication);
+        debug_assert!(
+            chosen.iter().enumerate().all(|(at, node)| !chosen[..at].contains(node)),
+            "the replicas {chosen:?} are distinct"
+        );
         chosen
     }
 }

@@ -66,6 +66,11 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         }),
         Absence::Hang => process.set_frozen(true),
     }
+    if absence == Absence::Kill && is_noticed && has_led {
+        // No election timer can expire so soon after the last heartbeat.
+        sleep(ELECTION_TIMEOUT * 3 / 4);
+        ensure!(election_counts(&site, host) != elections, "the others wait for a closed leader");
+    }
     sleep(4 * SECOND);
     burst.map(Application::finish).transpose().with_context(|| format!("while n{id} stops"))?;
     is_over.store(true, Ordering::Relaxed);

@@ -12,8 +12,7 @@ const UNKNOWN: Id = 99;
 
 pub(super) fn check(tester: &mut Tester) -> Outcome {
     let site = tester.site.clone();
-    let ((id, host), failed) =
-        (tester.any_member(), if site.program == Program::Dlock { 75 } else { 1 });
+    let ((id, host), failed) = (tester.any_member(), site.program.negative_code());
     let (address, roster) = (site.address(host), site.wanted_roster());
     // These commands have no effect.
     tester.expect(

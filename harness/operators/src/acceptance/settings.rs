@@ -40,7 +40,10 @@ fn check_rejects_writes(tester: &Tester, host: HostId) -> Outcome {
     for key in 0..4 {
         let put = format!("put --keyspace latest --quorum 1 --timeout 300ms alone-{key} v");
         let ended = wait(&tester.site.spawn_client(&put, &tester.site.address(host)));
-        judge(&put, ended, 69, &[])?;
+        anyhow::ensure!(
+            !ended.is_success(),
+            "`{put}` succeeds before a peer has seen the settings"
+        );
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use cluster::NodeId;
 use cluster::call::Caller;
 use platform::thread::sleep;
-use quorum::{Condition, Context, Error, Key, Keyspace, Level, Store, StoreError};
+use quorum::{Condition, Context, Error, Key, Keyspace, Level, Request, Store, StoreError};
 
 use super::{Outcome, Tester, row, same};
 use crate::clients::Application;
@@ -184,4 +184,30 @@ fn contend(site: &Site) -> Outcome {
         store.siblings(&name).wait()?.values,
         [quorum::Value::from("merged")],
     )
+}
+
+/// Sends each kind of request to a node whose peers have just begun to hang. The node itself must end all of them.
+pub(super) fn check_timeouts(tester: &mut Tester) -> Outcome {
+    let (site, (id, host)) = (tester.site.clone(), tester.any_member());
+    let others = site.members().into_values().filter(|&it| it != host);
+    let others = Vec::from_iter(others.filter_map(|it| site.host(it, |it| it.process.clone())));
+    let (hanging, name) = (others.clone(), format!("hung-{:x}", tester.rng.next()));
+    site.note(format_args!("# all nodes except db-{host} hang"));
+    tester.apply(move |site, _| {
+        let (store, node) = (store(site)?.with_timeout(10 * SECOND), NodeId::new(id));
+        store.status(node).wait()?;
+        hanging.iter().for_each(|it| it.set_frozen(true));
+        let mut requests = vec![Request::List { prefix: Key::from(&*name), after: None, max: 8 }];
+        for key in [Key::from(&*name), Key::latest(&name), Key::cell(&name)] {
+            requests.extend([Request::get(key.clone()), Request::delete(key)]);
+        }
+        let calls = Vec::from_iter(requests.iter().map(|it| store.ask_node(node, it.clone())));
+        for (request, call) in requests.iter().zip(calls) {
+            let result = call.wait();
+            ensure!(matches!(result, Err(StoreError::Refused(_))), "{request:?} gives {result:?}");
+        }
+        Ok(())
+    })?;
+    others.iter().for_each(|it| it.set_frozen(false));
+    tester.start(&[])
 }

@@ -34,7 +34,7 @@ fn rehearse_outage(operator: &mut Operator) -> Result<(), Stalled> {
     }
     operator.rng.shuffle(&mut hosts);
     let (mut stopped, mut result) = (0, Ok(()));
-    let negative = if site.program == Program::Dlock { 75 } else { 1 };
+    let negative = site.program.negative_code();
     for (down, status, usage) in [(1, 0, 0), (hosts.len() - 1, negative, 0), (hosts.len(), 69, 69)]
     {
         hosts[stopped..down].iter().for_each(|&host| _ = site.stop(host));
