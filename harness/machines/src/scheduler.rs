@@ -196,6 +196,10 @@ impl Inner {
         self.threads.len()
     }
 
+    pub(crate) fn threads_of(&self, pid: Pid) -> usize {
+        self.threads.values().filter(|thread| thread.pid == pid).count()
+    }
+
     /// Ends a process. Its threads unwind in their next turns.
     pub(crate) fn end(&mut self, pid: Pid, exit: Exit) {
         if self.state.processes[pid].exit.is_none() {

@@ -15,7 +15,7 @@ use platform::kernel::Kernel;
 use crate::disk::Tree;
 use crate::kernel::Calls;
 use crate::scheduler::Shared;
-use crate::state::{Exit, ProcessState, ip};
+use crate::state::{Exit, Opened, ProcessState, ip};
 
 /// The real time without a change of turns after which a run counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
@@ -324,6 +324,15 @@ impl Process {
     /// Returns the bytes of standard output so far.
     pub fn standard_output(&self) -> Vec<u8> {
         self.with(|process| process.standard_output.clone())
+    }
+
+    /// Returns the number of threads, of open files, and of sockets and pollers.
+    pub fn resources(&self) -> [usize; 3] {
+        let inner = self.0.shared.lock();
+        let own = inner.state.opened.values().filter(|it| it.0 == self.0.pid);
+        let (network, files): (Vec<_>, Vec<_>) =
+            own.partition(|it| matches!(it.1, Opened::Network));
+        [inner.threads_of(self.0.pid), files.len(), network.len()]
     }
 
     /// Waits for at most `timeout` until the process ends.

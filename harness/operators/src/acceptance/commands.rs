@@ -105,7 +105,7 @@ fn check_stop_while_joining(tester: &Tester) -> Outcome {
         exit.is_some() && output.contains("stopped by a signal"),
         "a node that waits to join ends with {exit:?}: {output}"
     );
-    Ok(())
+    tester.expect_log(host, Default::default(), "contacting the cluster to join", 1)
 }
 
 fn check_manual(tester: &mut Tester) -> Outcome {

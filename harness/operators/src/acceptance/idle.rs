@@ -1,11 +1,12 @@
 //! Checks that a cluster without clients comes to rest, and that its metrics and its `status` describe that state.
 
 use anyhow::{Context, ensure};
+use machines::Process;
 use platform::thread::sleep;
 
 use super::{Outcome, Tester, catalogue, row, same};
 use crate::program::Program;
-use crate::site::{HostId, Id, SECOND};
+use crate::site::{Host, HostId, Id, SECOND};
 use crate::telemetry::Metrics;
 
 /// The time for which nothing may happen, in seconds.
@@ -59,7 +60,27 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     for node in &nodes {
         catalogue::check(tester.site.program, node.id, &node.metrics)?;
     }
+    tester.eventually(|| check_resources(tester, &nodes))?;
     check_status(tester, &nodes)
+}
+
+/// Checks that all nodes hold the same resources. They have different histories, so a leak would set one apart.
+fn check_resources(tester: &Tester, nodes: &[Node]) -> Outcome {
+    let site = &tester.site;
+    // A former member that hangs keeps its connections to the nodes that have not restarted since.
+    let is_running = |it: &Host| it.process.as_ref().is_some_and(|it| it.exit().is_none());
+    let compares_sockets = site.hosts(is_running).len() == nodes.len();
+    let held = |node: &Node| {
+        let held = site.host(node.host, |it| it.process.as_ref().map(Process::resources));
+        held.map(|[threads, files, sockets]| (threads, files, compares_sockets.then_some(sockets)))
+    };
+    nodes.iter().try_for_each(|node| {
+        same(
+            format_args!("the threads, files and sockets of n{}", node.id),
+            held(node),
+            held(&nodes[0]),
+        )
+    })
 }
 
 fn scrape(tester: &Tester) -> Outcome<Vec<Node>> {
