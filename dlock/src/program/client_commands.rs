@@ -67,21 +67,35 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn readmit(&self) -> anyhow::Result<()> {
         NewMember::from(self.node).relist::<LockNode>(&self.cluster)?;
-        self.admit()
+        self.admit(true)
     }
 
-    fn admit(&self) -> anyhow::Result<()> {
-        self.change(Request::Readmit { node: self.node }, "counts")
+    /// `checks_id` is `false` if the node has just been listed, so that some servers may not know it yet.
+    fn admit(&self, checks_id: bool) -> anyhow::Result<()> {
+        let node = self.node;
+        let remedy = format!("{node} and a majority of the voters must respond (see `status`)");
+        self.change(&Request::Readmit { node }, checks_id, remedy)?;
+        Ok(say!("{node} counts")?)
     }
 
     pub(crate) fn remove(&self) -> anyhow::Result<()> {
-        self.change(Request::Remove { node: self.node }, "does not count any more")
+        let remedy = "start or remove the stopped voters, and readmit the replaced ones first (see `status`)";
+        self.change(&Request::Remove { node: self.node }, true, remedy.to_owned())?;
+        Ok(say!("{} does not count any more", self.node)?)
     }
 
-    fn change(&self, request: Request, done: &str) -> anyhow::Result<()> {
+    /// Commits `request`. The leader has one error for all causes, so this identifies an unknown id, or adds `remedy`.
+    fn change(&self, request: &Request, checks_id: bool, remedy: String) -> anyhow::Result<()> {
+        let attempt = || {
+            let result = self.commit(request.clone());
+            if checks_id && result.as_ref().is_err_and(is_declined) {
+                self.cluster.check_known::<LockNode>(self.node)?;
+            }
+            result
+        };
         // The leader may not have received a new address yet, or another change may be in progress.
-        self.cluster.retry(|| self.commit(request.clone()), is_declined)?;
-        Ok(say!("{} {done}", self.node)?)
+        let result = self.cluster.retry(attempt, is_declined);
+        result.map_err(|error| if is_declined(&error) { error.context(remedy) } else { error })
     }
 
     fn commit(&self, request: Request) -> anyhow::Result<()> {
@@ -121,7 +135,7 @@ fn is_declined(error: &anyhow::Error) -> bool {
 pub(crate) fn members(args: &MembersArgs) -> anyhow::Result<()> {
     let member = |node| Member { cluster: args.cluster.clone(), node };
     args.execute::<LockNode, _>(
-        |node| member(node).admit(),
+        |node| member(node).admit(false),
         |node, is_listed| match is_listed {
             true => member(node).remove(),
             false => member(node).remove_unlisted(),

@@ -117,6 +117,9 @@ fn check_roles(tester: &mut Tester) -> Outcome {
 
 fn check_spare(tester: &mut Tester) -> Outcome {
     let name = format!("n{}", tester.any_member().0);
+    for command in ["remove", "readmit"] {
+        tester.expect(&format!("{command} {UNKNOWN}"), 75, &["n99 is not a node"])?;
+    }
     for (command, done, counts) in
         [("remove", "does not count any more", "no"), ("readmit", "counts", "yes")]
     {

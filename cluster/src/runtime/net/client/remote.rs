@@ -214,7 +214,9 @@ impl<N: NetNode> Remote<N> {
         to: &Address,
         patience: Duration,
     ) -> Result<(), RosterError> {
-        if self.table.addresses(node).contains(to) || !self.responds(node, patience) {
+        // The servers refuse the address of another node with a better reason.
+        let is_listed = self.members().iter().any(|&it| self.table.addresses(it).contains(to));
+        if is_listed || !self.responds(node, patience) {
             return Ok(());
         }
         match self.members().iter().find(|&&other| other != node && !self.responds(other, patience))
