@@ -159,8 +159,8 @@ impl Node for Replica {
         self.parts.handle(&mut Env { common: &mut self.common, now, out }, input);
     }
 
-    fn on_refused(&mut self, _: Now, peer: NodeId, is_unlisted: bool, _: &mut Out) {
-        self.common.peers.on_refused(peer, is_unlisted);
+    fn on_refused(&mut self, _: Now, peer: NodeId, is_excluded: bool, _: &mut Out) {
+        self.common.peers.on_refused(peer, is_excluded);
         self.parts.rebuilder.on_refused(peer);
     }
 

@@ -30,7 +30,7 @@ struct Peer {
     awaited: bool,
     has_replied: Unhashed<bool>,
     /// Whether the peer's server has [refused](cluster::Node::on_refused) the latest connection, because it does not list
-    /// this node.
+    /// this node or has other settings.
     excludes: bool,
     /// The number of consecutive probe intervals without a reply.
     misses: u32,
@@ -208,13 +208,13 @@ impl Peers {
         was_suspected
     }
 
-    pub(crate) fn on_refused(&mut self, node: NodeId, is_unlisted: bool) {
+    pub(crate) fn on_refused(&mut self, node: NodeId, is_excluded: bool) {
         if let Some(index) = self.index_of(node) {
-            self.peers[index].excludes = is_unlisted;
+            self.peers[index].excludes = is_excluded;
         }
     }
 
-    /// Returns `true` if this node may have been removed or replaced: one of the `holders` of data does not list it, and
+    /// Returns `true` if this node may have been removed or misconfigured: one of the `holders` of data refuses it, and
     /// no majority of them replies. The store would then never receive a write that this node has acknowledged.
     pub(crate) fn is_excluded(&self, holders: impl FnOnce() -> BTreeSet<NodeId>) -> bool {
         if self.peers.iter().all(|it| !it.excludes) {

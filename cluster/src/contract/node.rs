@@ -176,14 +176,14 @@ pub trait Node: Sized + Send + 'static {
     /// Notifies the node that `peer`, of a cluster with this name, has refused it and has not accepted it since.
     ///
     /// An empty node must not take that peer's silence for a failure, and found a cluster without it. A server calls this
-    /// method like [`handle`](Node::handle), after each failed connection to that peer. `is_unlisted` is `true` if the peer
-    /// has just replied that it does not know this process as a member: its list lacks the process, or neither of them has
-    /// joined yet. The default implementation does nothing.
+    /// method like [`handle`](Node::handle), after each failed connection to that peer. `is_excluded` is `true` if the peer
+    /// has just replied that it does not know this process as a member, or that their settings differ. The default
+    /// implementation does nothing.
     fn on_refused(
         &mut self,
         _now: Now,
         _peer: NodeId,
-        _is_unlisted: bool,
+        _is_excluded: bool,
         _out: &mut EffectsOf<Self>,
     ) {
     }

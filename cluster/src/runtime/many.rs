@@ -385,12 +385,12 @@ impl<N: Node> Node for Many<N> {
         &mut self,
         now: Now,
         peer: crate::NodeId,
-        is_unlisted: bool,
+        is_excluded: bool,
         _: &mut EffectsOf<Self>,
     ) {
         for place in 0..self.slots.len() {
             let slot = self.touch(place);
-            slot.node.on_refused(now, peer, is_unlisted, &mut slot.out);
+            slot.node.on_refused(now, peer, is_excluded, &mut slot.out);
         }
     }
 

@@ -82,6 +82,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (3 * is_dlock, ("a lock misbehaves", locks::check)),
         (is_quorum, ("the store miscounts", store::check)),
         (is_quorum, ("a request outlasts its timeout", store::check_timeouts)),
+        (is_quorum, ("a node serves with its own settings", settings::check_straggler)),
         (is_quorum, ("concurrent writes misbehave", store::check_contention)),
         (3 * has_redis, ("the Redis port misbehaves", redis::check)),
         (3 * has_redis, ("a Redis command fails without a fault", redis::check_random)),

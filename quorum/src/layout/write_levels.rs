@@ -34,7 +34,7 @@ impl WriteLevels {
         match self.0.iter().find(|&&write| !spread.meet_everywhere(read, write)) {
             Some(write) if config.guarantee() > Guarantee::Convergent => Err(format!(
                 "read-quorum is {read}, which can miss data that was written with write-quorum {write} of {} replicas: \
-                 start with the previous quorums; to change them, restore a backup into a new store",
+                 start with the previous quorums or a higher read-quorum; to change them, restore a backup into a new store",
                 config.replication()
             )),
             _ => Ok(()),

@@ -240,9 +240,9 @@ impl<N: Node> Host<N> {
             #[cfg(feature = "net")]
             Mail::News(News::Ended(node)) => self.handle(now, Input::Ended { node }),
             #[cfg(feature = "net")]
-            Mail::News(News::Refused { peer, is_unlisted }) => {
+            Mail::News(News::Refused { peer, is_excluded }) => {
                 if let Some(node) = &mut self.node {
-                    node.on_refused(now, peer, is_unlisted, &mut self.effects);
+                    node.on_refused(now, peer, is_excluded, &mut self.effects);
                 }
             }
             #[cfg(feature = "net")]

@@ -83,7 +83,7 @@ pub(crate) enum News {
     /// The process of this peer has exited.
     Ended(NodeId),
     /// This peer does not accept this node as a member.
-    Refused { peer: NodeId, is_unlisted: bool },
+    Refused { peer: NodeId, is_excluded: bool },
     /// A peer reports that this node previously ran on a different disk.
     DiskReplaced,
     /// The list of nodes has changed.

@@ -1,13 +1,17 @@
 //! "Settings that must match"
 
+use anyhow::ensure;
+use cluster::NodeId;
+use quorum::{Key, Level, Request};
+
 use super::{Outcome, Tester, judge};
 use crate::program::Program;
 use crate::settings::with_other_setting;
-use crate::site::{HostId, SECOND, wait};
+use crate::site::{HostId, Id, SECOND, wait};
 
 /// Restarts a node with another setting. It must exit and name the setting, and its peers must name it too.
 pub(super) fn check(tester: &mut Tester) -> Outcome {
-    let (site, (_, host)) = (tester.site.clone(), tester.any_member());
+    let (site, member @ (_, host)) = (tester.site.clone(), tester.any_member());
     if site.members().len() < 3 {
         return Ok(());
     }
@@ -21,29 +25,49 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     peers.iter().filter(|_| is_first).for_each(|&it| _ = site.stop(it));
     let node = site.spawn_node(&site.machine(host), &line);
     if is_first {
-        check_rejects_writes(tester, host)?;
+        check_rejects_writes(tester, member)?;
         peers.iter().for_each(|&it| site.start(it, &site.host(it, |it| it.line.clone())));
     }
     let ended = wait(&node);
     judge(&line, ended, 2, &[name, "correct the options of this node"])?;
     let mut logged = peers.into_iter().flat_map(|it| tester.log(it, start));
-    anyhow::ensure!(
+    ensure!(
         logged.any(|it| it.contains("differs") && it.contains(name)),
         "no peer logs that `{name}` differs"
     );
     tester.start(&[host])
 }
 
-/// Checks that the only running node acknowledges no write, because no peer has seen its settings.
-fn check_rejects_writes(tester: &Tester, host: HostId) -> Outcome {
-    platform::thread::sleep(2 * SECOND);
-    for key in 0..4 {
-        let put = format!("put --keyspace latest --quorum 1 --timeout 300ms alone-{key} v");
-        let ended = wait(&tester.site.spawn_client(&put, &tester.site.address(host)));
-        anyhow::ensure!(
-            !ended.is_success(),
-            "`{put}` succeeds before a peer has seen the settings"
-        );
-    }
-    Ok(())
+/// Changes a setting of all nodes, and reverts that on all nodes but one. That node keeps running, but must not serve.
+pub(super) fn check_straggler(tester: &mut Tester) -> Outcome {
+    let (site, member @ (_, host)) = (tester.site.clone(), tester.any_member());
+    let hosts = Vec::from_iter(site.members().into_values());
+    let lines = Vec::from_iter(hosts.iter().map(|&it| site.host(it, |it| it.line.clone())));
+    let restart = |is_chosen: &dyn Fn(HostId) -> bool, option: &str| {
+        let chosen = Vec::from_iter(hosts.iter().zip(&lines).filter(|it| is_chosen(*it.0)));
+        chosen.iter().for_each(|it| _ = site.stop(*it.0));
+        chosen.iter().for_each(|(it, line)| site.start(**it, &format!("{line}{option}")));
+    };
+    restart(&|_| true, " --value-max 2");
+    tester.start(&[])?;
+    restart(&|it| it != host, "");
+    check_rejects_writes(tester, member)?;
+    restart(&|it| it == host, "");
+    tester.start(&[])
+}
+
+/// Checks that a node is not ready and acknowledges no write, because no peer accepts its settings.
+fn check_rejects_writes(tester: &mut Tester, (id, host): (Id, HostId)) -> Outcome {
+    platform::thread::sleep(3 * SECOND);
+    ensure!(!tester.site.is_ready(host), "n{id} is ready with its own settings");
+    tester.apply(move |site, _| {
+        let (store, node) = (super::store::store(site)?, NodeId::new(id));
+        store.status(node).wait()?;
+        (0..8).try_for_each(|key| {
+            let request = Request::put(Key::latest(format!("alone-{key}")), "v").at(Level::One);
+            let result = store.ask_node(node, request).wait();
+            ensure!(result.is_err(), "n{id} acknowledges a write with its own settings");
+            Ok(())
+        })
+    })
 }

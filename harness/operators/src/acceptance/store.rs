@@ -13,7 +13,7 @@ use crate::site::{CALL_TIMEOUT, SECOND, Site};
 /// The keyspaces in which a deleted key leaves nothing behind. Cells and siblings keep their metadata.
 const FORGETFUL: [Keyspace; 2] = [Keyspace::Register, Keyspace::Latest];
 
-fn store(site: &Site) -> Outcome<Store> {
+pub(super) fn store(site: &Site) -> Outcome<Store> {
     Ok(Store::new(Caller::over(site.connect(&site.contacts(0))?), CALL_TIMEOUT))
 }
 

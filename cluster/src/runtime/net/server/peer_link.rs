@@ -220,12 +220,12 @@ impl ConnectorEvents for PeerLink {
         *lock(&self.connection) = None;
         *lock(&self.mark) = None;
         let is_for = |reason| matches!(broken, ConnectionError::Refused(it) if it.reason == reason);
-        let is_unlisted = is_for(Reason::Stranger);
-        let objects = is_unlisted || is_for(Reason::Address);
+        let objects = is_for(Reason::Stranger) || is_for(Reason::Address);
         self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
         if self.admission.has_objection(self.to) && !Planted::ambient().is(Bug::FoundsUnasked) {
-            let is_unlisted = is_unlisted && !Planted::ambient().is(Bug::WritesWhenForgotten);
-            (self.tell)(News::Refused { peer: self.to, is_unlisted });
+            let is_excluded = (is_for(Reason::Stranger) || is_for(Reason::Cluster))
+                && !Planted::ambient().is(Bug::WritesWhenForgotten);
+            (self.tell)(News::Refused { peer: self.to, is_excluded });
         }
     }
 
