@@ -111,7 +111,6 @@ impl Replica {
 impl Node for Replica {
     const PATTERN: &'static str = "quorum";
     const IGNORES_DUPLICATES: bool = true;
-    const WRITES_ALONE: bool = true;
     const CHANGES_MEMBERS: bool = true;
 
     type Config = Config;

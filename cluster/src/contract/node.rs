@@ -96,11 +96,6 @@ pub trait Node: Sized + Send + 'static {
     /// then do not congest a slow link.
     const IGNORES_DUPLICATES: bool = false;
 
-    /// Whether a node can acknowledge a write without contacting a peer.
-    ///
-    /// If it can, a server that starts with edited [`settings`](Node::settings) rejects writes until a peer has accepted them.
-    const WRITES_ALONE: bool = false;
-
     /// The configuration, which is the same on all nodes of a cluster.
     type Config: Clone + Debug + Send + 'static;
     /// A request from a client.
@@ -370,18 +365,18 @@ pub struct CorruptRecords {
 }
 
 impl CorruptRecords {
-    /// The start of the `problem` of intact records. This type is exhaustive, so it cannot gain a field for that case.
-    const UNFIT: &str = "the settings do not fit the cluster: ";
+    /// The end of the `problem` of intact records. This type is exhaustive, so it cannot gain a field for that case.
+    const UNFIT: &str = " (the stored data is intact)";
 
     /// Returns the error for intact records that conflict with the node's configuration, from `position` onwards.
     #[doc(hidden)]
     pub fn unfit(node: NodeId, position: usize, problem: &str) -> Self {
-        Self { node, position, problem: [Self::UNFIT, problem].concat() }
+        Self { node, position, problem: [problem, Self::UNFIT].concat() }
     }
 
     /// Returns `true` if the records are intact, but conflict with the node's configuration.
     pub(crate) fn is_unfit(&self) -> bool {
-        self.problem.starts_with(Self::UNFIT)
+        self.problem.ends_with(Self::UNFIT)
     }
 
     fn describe(&self) -> String {

@@ -263,7 +263,6 @@ impl<N: Node> Node for Many<N> {
     const TRACKS_DISKS: bool = N::TRACKS_DISKS;
     const CHANGES_MEMBERS: bool = N::CHANGES_MEMBERS;
     const IGNORES_DUPLICATES: bool = N::IGNORES_DUPLICATES;
-    const WRITES_ALONE: bool = N::WRITES_ALONE;
 
     type Config = Config<N::Config>;
     type Request = Tagged<N::Request>;

@@ -7,7 +7,6 @@ pub(crate) mod disk;
 pub mod lineage;
 pub(crate) mod marks;
 pub(crate) mod origin;
-pub(crate) mod settings;
 pub(crate) mod skips;
 pub(crate) mod succession;
 pub(crate) mod voters;

@@ -77,10 +77,6 @@ pub(super) fn forgot(node: NodeId, directory: &Path) {
     warn!(target: "cluster::net", %node, %directory, "was started here before, but there is no journal: starting empty");
 }
 
-pub(super) fn settings_edited(node: NodeId) {
-    warn!(target: "cluster::net", %node, "the settings have changed: rejecting writes until a peer with the same settings connects");
-}
-
 pub(super) fn recovery_waits(node: NodeId, survivor: NodeId) {
     warn!(target: "cluster::net", %node, %survivor, "the recovery waits for a survivor: start it with this release and check `--nodes`, or repeat `recover` without it");
 }

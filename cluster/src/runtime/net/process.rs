@@ -237,7 +237,6 @@ impl Watch {
         let is_stopping = self.is_stopping.load(Ordering::Relaxed) || server.inbox.gate().is_shut();
         !is_stopping
             && !server.promotion.is_pending()
-            && !server.inbox.gate().has_edited_settings()
             && readiness::is_ready(
                 server.here,
                 report,

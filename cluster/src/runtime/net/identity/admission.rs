@@ -91,10 +91,8 @@ impl Declaration {
     }
 }
 
-/// A fact about a node that a peer has revealed.
+/// A fact about a node's own disk that a peer has revealed.
 pub(crate) enum Finding {
-    /// A peer has passed all checks, so it has the same settings.
-    Accepted,
     /// The disk replaces a lost disk.
     Replaced,
     /// The disk is an old copy, and the node must stop.
@@ -244,7 +242,6 @@ impl Admission {
             }
             _ => lock(&self.state).boots.observe(peer, boot)?,
         }
-        (self.report)(Finding::Accepted);
         let mut state = lock(&self.state);
         // An empty peer may yet take the lineage of another node.
         state.has_matched |= !theirs.is_some_and(Declaration::is_undecided);

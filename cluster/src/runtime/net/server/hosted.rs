@@ -17,7 +17,6 @@ use crate::{InvalidConfig, Members, Node, NodeId, Settings};
 pub(crate) trait Protocol: Send {
     fn pattern(&self) -> &'static str;
     fn tracks_disks(&self) -> bool;
-    fn writes_alone(&self) -> bool;
     fn changes_members(&self) -> bool;
     fn message_max(&self) -> usize;
     fn settings(&self, members: &Members) -> Settings;
@@ -36,10 +35,6 @@ impl<N: Node> Protocol for Configured<N> {
 
     fn tracks_disks(&self) -> bool {
         N::TRACKS_DISKS
-    }
-
-    fn writes_alone(&self) -> bool {
-        N::WRITES_ALONE
     }
 
     fn changes_members(&self) -> bool {

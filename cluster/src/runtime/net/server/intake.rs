@@ -18,7 +18,6 @@ pub(crate) struct RequestGate {
     ids: RequestIds,
     shut: AtomicBool,
     is_forgotten: AtomicBool,
-    has_edited_settings: AtomicBool,
     open: AtomicUsize,
     #[cfg(feature = "process")]
     metrics: std::sync::OnceLock<Arc<RequestMetrics>>,
@@ -51,18 +50,9 @@ impl RequestGate {
         self.is_forgotten.store(is_forgotten, Ordering::Relaxed);
     }
 
-    /// Rejects writes while no peer has accepted the node's [settings](crate::net::identity::settings).
-    pub(crate) fn set_edited_settings(&self, are_edited: bool) {
-        self.has_edited_settings.store(are_edited, Ordering::Relaxed);
-    }
-
-    pub(crate) fn has_edited_settings(&self) -> bool {
-        self.has_edited_settings.load(Ordering::Relaxed)
-    }
-
     fn rejects<N: Node>(&self, request: &N::Request) -> bool {
-        let is_read_only = self.is_forgotten.load(Ordering::Relaxed) || self.has_edited_settings();
-        self.is_shut() || is_read_only && N::access(request) == Access::Write
+        self.is_shut()
+            || self.is_forgotten.load(Ordering::Relaxed) && N::access(request) == Access::Write
     }
 
     /// Records all further requests in `metrics`. Does nothing if metrics are already installed.

@@ -25,7 +25,6 @@ use super::unsent::Unsent;
 use crate::net::error::StartError;
 use crate::net::identity::admission::{Admission, Finding};
 use crate::net::identity::boot::Initiator;
-use crate::net::logging;
 use crate::net::mutants::Bug;
 use crate::net::roster::keeper::Keeper;
 use crate::net::transport::connectors::Connectors;
@@ -53,13 +52,8 @@ impl Launch {
             setup.net(protocol.pattern(), Initiator::Node { id: here, boot_id: claim.boot_id });
         let event_loop = PreparedLoop::new().map_err(StartError::system(ATTEMPT))?;
 
-        if startup.edits.settings.is_some() {
-            logging::settings_edited(here);
-            inbox.gate().set_edited_settings(true);
-        }
         let node = Arc::clone(&inbox);
         let report = move |finding| match finding {
-            Finding::Accepted => node.gate().set_edited_settings(false),
             Finding::Replaced => node.tell(News::DiskReplaced),
             Finding::Stale(error) => _ = node.control(Control::Refuse(Refusal::Closed(error))),
         };
@@ -137,7 +131,7 @@ impl Launch {
             mut file,
             listener: (listener, addr),
             claim,
-            edits,
+            provisional_voters,
             recovery,
             ..
         } = startup;
@@ -180,7 +174,9 @@ impl Launch {
             version: 0,
             workers: Arc::clone(&workers),
         };
-        let ticker = disk.map(|disk| Ticker::start(disk, edits, Arc::clone(&state))).transpose()?;
+        let ticker = disk
+            .map(|disk| Ticker::start(disk, provisional_voters, Arc::clone(&state)))
+            .transpose()?;
         let reactor = event_loop.start(&format!("net {here}"), Box::new(handler))?;
         let own = Arc::clone(&workers);
         let host = spawn_thread(&format!("node {here}"), Box::new(move || own.run()))?;

@@ -18,7 +18,6 @@ use super::promotion;
 use super::recovery::Recovery;
 use super::rivals::Rivals;
 use super::roles::Roles;
-use super::ticker::Edits;
 use super::unlisted::CallerCheck;
 use crate::net::address::{self, Address, Resolve};
 use crate::net::error::StartError;
@@ -28,7 +27,6 @@ use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
 use crate::net::identity::origin::Origin;
-use crate::net::identity::settings::EditedSettings;
 use crate::net::identity::{lineage, skips, voters};
 use crate::net::limits::Limits;
 use crate::net::logging;
@@ -77,7 +75,7 @@ pub(crate) struct Startup {
     /// Whether the node is configured to found a cluster that exists already.
     pub(crate) is_late: bool,
     pub(crate) caller_checks: Vec<CallerCheck>,
-    pub(crate) edits: Edits,
+    pub(crate) provisional_voters: Option<voters::Provisional>,
     pub(crate) recovery: Option<Arc<Recovery>>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
@@ -179,7 +177,7 @@ impl Setup {
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
-        let (mut caller_checks, mut edits) = (Vec::<CallerCheck>::new(), Edits::default());
+        let (mut caller_checks, mut provisional_voters) = (Vec::<CallerCheck>::new(), None);
         if let Some((data_dir, disk)) = &claim.directory
             && let Some(configured) = protocol.configured_voters(&members)
             && !disk.has_stored_voters()
@@ -197,7 +195,7 @@ impl Setup {
                 }
                 Some(voters::Pending::Provisional(list)) => {
                     list.check_peers(&self.fetch_peers(&*protocol, &file.roster())?)?;
-                    edits.voters = Some(list);
+                    provisional_voters = Some(list);
                 }
                 None => {}
             }
@@ -225,10 +223,6 @@ impl Setup {
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !is_late && !file.changes.has_changes();
         let declared = admission::declared(&self.settings, may_found)?;
-        if let Some(directory) = directory.filter(|_| protocol.writes_alone()) {
-            let lasting = admission::declared(&self.settings, false)?;
-            edits.settings = EditedSettings::detect(directory, &lasting, members.count() == 1)?;
-        }
         Ok(Startup {
             setup: self,
             protocol,
@@ -238,7 +232,7 @@ impl Setup {
             claim,
             is_late,
             caller_checks,
-            edits,
+            provisional_voters,
             recovery,
             declared,
         })

@@ -1,5 +1,5 @@
 //! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks and its lineage. It
-//! also drives a pending [`Recovery`], and records the [`Edits`] of the node's options.
+//! also drives a pending [`Recovery`], and records [`Provisional`] voters.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,6 @@ use super::recovery::Recovery;
 use super::state::ServerState;
 use crate::net::identity::data_dir::DataDirError;
 use crate::net::identity::disk::Disk;
-use crate::net::identity::settings::EditedSettings;
 use crate::net::identity::voters::Provisional;
 use crate::net::logging;
 use crate::runtime::spawn_thread;
@@ -21,13 +20,6 @@ use crate::{NodeState, Role};
 
 /// How often the identity is saved. A copy of a running node's directory is recognised once it is about this old.
 const INTERVAL: Duration = Duration::from_secs(1);
-
-/// The edited options of this start, which the node records once its peers have confirmed them.
-#[derive(Default)]
-pub(crate) struct Edits {
-    pub(crate) voters: Option<Provisional>,
-    pub(crate) settings: Option<EditedSettings>,
-}
 
 /// Saves the identity periodically, and a last time when it is stopped.
 pub(crate) struct Ticker {
@@ -39,7 +31,7 @@ pub(crate) struct Ticker {
 impl Ticker {
     pub(crate) fn start(
         disk: Arc<Disk>,
-        mut edits: Edits,
+        mut voters: Option<Provisional>,
         server: Arc<ServerState>,
     ) -> io::Result<Self> {
         let node = server.here;
@@ -48,7 +40,7 @@ impl Ticker {
             let (mut has_failed, mut recovery) = (false, None);
             loop {
                 let event = platform::sync::receive(&received, INTERVAL);
-                let saved = tick(&disk, &server).and_then(|()| edits.settle(&server));
+                let saved = tick(&disk, &server).and_then(|()| settle(&mut voters, &server));
                 if let Some(error) = saved.as_ref().err().filter(|_| !has_failed) {
                     logging::identity_unsaved(node, error);
                 }
@@ -75,23 +67,15 @@ impl Ticker {
     }
 }
 
-impl Edits {
-    fn settle(&mut self, server: &ServerState) -> Result<(), DataDirError> {
-        if let Some(settings) = &self.settings
-            && !server.inbox.gate().has_edited_settings()
-        {
-            settings.record()?;
-            self.settings = None;
-        }
-        let Some(list) = &mut self.voters else { return Ok(()) };
-        let standing = server.question(Control::State).and_then(NodeState::standing);
-        // A node with several groups reports no leader.
-        let is_led = standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica);
-        if is_led && list.settle(|id| id == server.here || server.peers().any(|it| it == id))? {
-            self.voters = None;
-        }
-        Ok(())
+fn settle(voters: &mut Option<Provisional>, server: &ServerState) -> Result<(), DataDirError> {
+    let Some(list) = voters else { return Ok(()) };
+    let standing = server.question(Control::State).and_then(NodeState::standing);
+    // A node with several groups reports no leader.
+    let is_led = standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica);
+    if is_led && list.settle(|id| id == server.here || server.peers().any(|it| it == id))? {
+        *voters = None;
     }
+    Ok(())
 }
 
 fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
