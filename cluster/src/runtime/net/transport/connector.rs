@@ -161,11 +161,11 @@ impl Connector {
             }
             _ => self.state = State::Backoff { until: platform::now() },
         }
+        // A refused connection at a new address does not prove that the process at the old address has exited.
+        self.met &= addresses[0] == self.addresses[self.turn];
         self.at = Destination::new(addresses[0].clone(), self.net.resolve);
         (self.addresses, self.turn) = (addresses, 0);
         self.rest = self.net.limits.rest_min;
-        // A refused connection at the new address does not prove that the process at the old address has exited.
-        self.met = false;
     }
 
     fn extension(&self) -> Extension {
