@@ -29,7 +29,11 @@ pub(crate) enum ChangeError {
     Unsupported(NodeId, CallError),
     #[error("a cluster needs between 1 and {} voters", Members::MAX)]
     InvalidCount,
-    #[error("the voters are unchanged, because the leader cannot reach {}", list(.0))]
+    #[error(
+        "the voters are unchanged, because the leader cannot reach {}: start each stopped node, and give an empty \
+         one `--join` in place of `--nodes`",
+        list(.0)
+    )]
     Unreachable(Vec<NodeId>),
     #[error("the change is not complete: run the command again")]
     Incomplete,

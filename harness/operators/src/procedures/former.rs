@@ -57,13 +57,13 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
         }
     }
     if rounds == [false] || rounds.len() == 2 && operator.coin() {
-        add_again(operator, retired[0]);
+        add_again(operator, retired[0], rounds.len() == 2);
     }
     Ok(())
 }
 
 /// Follows the advice in the log of a forgotten node, and makes it a member again. The repair completes the procedure.
-fn add_again(operator: &mut Operator, host: HostId) {
+fn add_again(operator: &mut Operator, host: HostId, is_empty: bool) {
     let site = operator.site.clone();
     let id = site.host(host, |it| option(&it.right_line, "--id")?.parse().ok());
     let is_free = |id: &Id| !site.members().contains_key(id);
@@ -71,8 +71,8 @@ fn add_again(operator: &mut Operator, host: HostId) {
         sleep(operator.rng.span(SECOND..=10 * SECOND));
         site.state().members.insert(id, host);
         let added = site.run(0, &format!("members add {id}={}", site.address(host)));
-        // The node is a former witness.
-        if added.output.contains("empty its directory") {
+        let is_former_witness = added.output.contains("empty its directory");
+        if is_former_witness || is_empty && added.output.contains("`--join` in place of") {
             site.stop(host);
             site.empty(host);
             let line = site.joining_line(id, host);
