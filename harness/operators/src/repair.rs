@@ -34,6 +34,7 @@ const REMEDIES: &[&str] = &[
     "expected nodes of the cluster",
     "expected only the members",
     "its number of nodes",
+    "put it back",
     "run that command again",
     "run the restore again",
     "start only that node",

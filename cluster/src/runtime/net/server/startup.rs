@@ -176,6 +176,9 @@ impl Setup {
             }
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
+        if members.count() == 1 && file.changes.has_changes() {
+            self.check_has_journal()?;
+        }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
         let (mut caller_checks, mut provisional_voters) = (Vec::<CallerCheck>::new(), None);
         if let Some((data_dir, disk)) = &claim.directory
@@ -283,6 +286,16 @@ impl Setup {
         };
         let expected = "a data directory: check the directory, and use its parent".to_owned();
         Err(DataDirError::Foreign { path, found: "a node's journal".to_owned(), expected })
+    }
+
+    /// Checks that the last member of a cluster has its journal. It would otherwise found that cluster again, without data.
+    fn check_has_journal(&self) -> Result<(), DataDirError> {
+        let is_missing = self.journal.as_deref().is_some_and(|it| !Wal::is_begun(it));
+        let Some(path) = self.directory.clone().filter(|_| is_missing) else { return Ok(()) };
+        let found = "the last member of its cluster, but has no journal".to_owned();
+        let expected =
+            "the journal: put it back, or restore a backup into an empty directory".to_owned();
+        Err(DataDirError::Foreign { path, found, expected })
     }
 
     /// Returns this node's address and the members.
