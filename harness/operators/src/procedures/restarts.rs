@@ -156,9 +156,12 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
                 &members[1..],
             );
         }
-        // Nodes in empty directories cannot know that the operator meant to restore a backup.
-        if lineage.is_none() && site.machine(host).copy(&format!("{DATA}/lineage")).is_none() {
-            return Err("the restore has not written anything".to_owned());
+        // Nodes in empty directories cannot know that the operator meant to restore a backup. They are safe only if they
+        // need the unfinished node to found a cluster.
+        let blocks_founding = site.rarity != Some(Rarity::SoleFounder)
+            && site.machine(host).copy(&format!("{DATA}/lineage")).is_some();
+        if lineage.is_none() && !blocks_founding {
+            return Err("the restore has not finished".to_owned());
         }
         for &(id, host) in &members[1..] {
             if let Some(lineage) = lineage {
