@@ -64,12 +64,16 @@ pub(crate) struct Meter(Option<Arc<Instruments>>);
 struct Instruments {
     group: Arc<str>,
     metrics: metrics::Calls,
+    warnings: events::Warnings,
 }
 
 impl Meter {
     pub(crate) fn new(group: &Arc<str>) -> Self {
-        let instruments =
-            || Instruments { group: Arc::clone(group), metrics: metrics::Calls::new(group) };
+        let instruments = || Instruments {
+            group: Arc::clone(group),
+            metrics: metrics::Calls::new(group),
+            warnings: events::Warnings::default(),
+        };
         Self(ON.then(|| Arc::new(instruments())))
     }
 
@@ -87,10 +91,10 @@ impl Meter {
 
     /// Records the outcome of a call that started at `begun`.
     pub(crate) fn ended(&self, kind: Kind, begun: Instant, error: Option<&CallError>) {
-        if let Some(Instruments { group, metrics }) = self.0.as_deref() {
+        if let Some(Instruments { group, metrics, warnings }) = self.0.as_deref() {
             let elapsed = platform::since(begun);
             metrics.ended(kind, error, elapsed);
-            events::ended(group, kind, error, elapsed);
+            events::ended(group, warnings, kind, error, elapsed);
         }
     }
 

@@ -1,6 +1,8 @@
 //! Log events for operators, emitted through `tracing` with the target `raft`.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use cluster::NodeId;
 pub(crate) use tracing::Span;
@@ -11,6 +13,23 @@ use crate::{CallError, Event, MemberStatus};
 
 /// The latency at which a successful call is logged as slow.
 const SLOW: Duration = Duration::from_secs(1);
+/// The shortest time between two warnings about slow or failed calls of one kind. An outage affects every call.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time of the last warning for each kind of call, and for whether it had failed.
+#[derive(Default)]
+pub(super) struct Warnings(Mutex<BTreeMap<(usize, bool), Instant>>);
+
+impl Warnings {
+    /// Returns `true` if such a warning is due, and then starts the next interval.
+    fn admit(&self, kind: Kind, has_failed: bool) -> bool {
+        let (mut times, now) = (platform::sync::lock(&self.0), platform::now());
+        let key = (kind as usize, has_failed);
+        let is_due = times.get(&key).is_none_or(|&at| at + WARNING_INTERVAL <= now);
+        times.extend(is_due.then_some((key, now)));
+        is_due
+    }
+}
 
 pub(super) fn on_event(group: &str, node: NodeId, event: &Event) {
     match event {
@@ -70,18 +89,30 @@ pub(super) fn span(group: &str, kind: Kind) -> Span {
 }
 
 /// Logs a call that failed or was slow.
-pub(super) fn ended(group: &str, kind: Kind, error: Option<&CallError>, elapsed: Duration) {
+pub(super) fn ended(
+    group: &str,
+    warnings: &Warnings,
+    kind: Kind,
+    error: Option<&CallError>,
+    elapsed: Duration,
+) {
     let elapsed_ms = elapsed.as_millis() as u64;
     match error {
         None if elapsed < SLOW => {}
-        None => warn!(target: "raft", group, call = %kind, elapsed_ms, "slow call"),
+        None if warnings.admit(kind, false) => {
+            warn!(target: "raft", group, call = %kind, elapsed_ms, "slow call");
+        }
+        None => debug!(target: "raft", group, call = %kind, elapsed_ms, "slow call"),
         // These errors come in bursts, so they are logged at debug level and tracked by metrics.
         Some(error @ (CallError::Overloaded | CallError::TooLarge { .. })) => {
             debug!(target: "raft", group, call = %kind, %error, "call refused");
         }
-        Some(error @ (CallError::Unavailable { .. } | CallError::Unknown { .. })) => {
-            warn!(target: "raft", group, call = %kind, elapsed_ms, %error, "call failed");
-        }
+        Some(error @ (CallError::Unavailable { .. } | CallError::Unknown { .. })) => match warnings
+            .admit(kind, true)
+        {
+            true => warn!(target: "raft", group, call = %kind, elapsed_ms, %error, "call failed"),
+            false => debug!(target: "raft", group, call = %kind, elapsed_ms, %error, "call failed"),
+        },
         Some(error) => warn!(target: "raft", group, call = %kind, %error, "call refused"),
     }
 }

@@ -29,6 +29,16 @@ pub(super) fn on_reachability(_group: &str, _node: NodeId, _error: Option<&CallE
 
 pub(super) fn on_member_status(_group: &str, _node: NodeId, _recognition: MemberStatus) {}
 
-pub(super) fn ended(_group: &str, _kind: Kind, _error: Option<&CallError>, _elapsed: Duration) {}
+#[derive(Default)]
+pub(super) struct Warnings(());
+
+pub(super) fn ended(
+    _group: &str,
+    _warnings: &Warnings,
+    _kind: Kind,
+    _error: Option<&CallError>,
+    _elapsed: Duration,
+) {
+}
 
 pub(crate) fn on_machine_problem(_node: NodeId, _problem: &str) {}

@@ -7,7 +7,7 @@ use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, 
 use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
 use raft::protocol::{Kind, Raft};
-use raft::{Call, CallError, CallErrorKind, Change, Client, Configuration};
+use raft::{Call, CallError, Change, Client, Configuration, WitnessRefusal};
 
 use crate::program::map::Map;
 
@@ -282,9 +282,10 @@ fn explain(change: &Change, error: &CallError) -> Option<String> {
         (Change::Replace { old, new }, UnfitMember) => {
             format!("{old} must be a voter other than {new}")
         }
-        (Change::AddWitness(node) | Change::Replace { new: node, .. }, _)
-            if error.kind() == CallErrorKind::Witness =>
-        {
+        (
+            Change::AddWitness(_) | Change::Replace { .. },
+            CallError::Witness(WitnessRefusal::OtherKind { node }),
+        ) => {
             format!(
                 "{node} cannot take that role (a new witness must start with `--nodes`, not `--join`)"
             )
