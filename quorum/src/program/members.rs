@@ -27,22 +27,26 @@ pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
     };
     args.execute::<Replica, _>(add, |node, _| {
         check_unused(cluster, node)?;
-        cluster.retry(|| check_delivered(cluster, node), |_| true)
+        await_hints(cluster, node)
     })
 }
 
-/// Checks that `node` is not delivering hints, which may be the only copies of writes at the level `one`. A node that is
-/// down or unlisted, or that has lost contact with a peer, might never finish.
-fn check_delivered(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
+/// Waits until `node` has delivered its hints, which may be the only copies of writes at the level `one`.
+///
+/// A node that is down or unlisted never delivers them. Neither does one that suspects a peer for the whole timeout.
+fn await_hints(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
     let remote = cluster.connect()?;
     remote.nodes(cluster.timeout);
     let store = Store::new(Caller::over(remote), STATUS_TIMEOUT.min(cluster.timeout));
-    let Ok(Status { hints, live, .. }) = store.status(node).wait() else { return Ok(()) };
-    anyhow::ensure!(
-        hints == 0 || live.iter().any(|(_, is_live)| !is_live),
-        "{node} is still delivering {hints} hints: run the command again, or with a longer `--timeout`; nothing was done"
-    );
-    Ok(())
+    let check = || store.status(node).wait().ok().filter(|it| it.hints > 0).map_or(Ok(()), Err);
+    match cluster.retry(check, |_| true) {
+        Err(Status { hints, live, .. }) if live.iter().all(|&(_, is_live)| is_live) => {
+            anyhow::bail!(
+                "{node} is still delivering {hints} hints: run the command again, or with a longer `--timeout`; nothing was done"
+            )
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that no layout gives data to `node`.
