@@ -176,7 +176,7 @@ impl Setup {
             }
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
-        if members.count() == 1 && file.changes.has_changes() {
+        if members.count() == 1 && file.changes.entries().any(|it| it.0 != self.here) {
             self.check_has_journal()?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
@@ -288,7 +288,7 @@ impl Setup {
         Err(DataDirError::Foreign { path, found: "a node's journal".to_owned(), expected })
     }
 
-    /// Checks that the last member of a cluster has its journal. It would otherwise found that cluster again, without data.
+    /// Checks that a node whose peers were all forgotten has its journal. It would otherwise found that cluster again, without data.
     fn check_has_journal(&self) -> Result<(), DataDirError> {
         let is_missing = self.journal.as_deref().is_some_and(|it| !Wal::is_begun(it));
         let Some(path) = self.directory.clone().filter(|_| is_missing) else { return Ok(()) };
