@@ -37,6 +37,10 @@ const LINEAGE: &str = "@lineage";
 const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the same name, so put the right one back, \
     or move it away and start the node with `--join`. If the other nodes have started empty instead, keep this \
     directory, and see \"A directory of another cluster\" in the manual";
+/// The advice for a restored node whose peers come from another restore.
+const OTHER_RESTORE: &str = "the nodes come from different restores. If each was restored from the file, keep one, and \
+    restore the others into empty directories with its `--lineage`. If the others serve, put the right directory back, or \
+    move it away and start the node with `--join`";
 /// The name under which a declaration has the summary of the skipped entries, if there are any.
 const SKIPPED: &str = "@skip";
 /// The advice for a node whose skipped entries differ from those of the majority.
@@ -127,6 +131,7 @@ struct State {
 enum Subject {
     Setting(&'static str),
     Lineage,
+    Restore,
     Skips,
 }
 
@@ -227,6 +232,7 @@ impl Admission {
             // An empty node must store the skipped entries before it takes a lineage.
             self.compare_skips(peer, theirs)?;
         }
+        let was_empty = self.is_empty();
         // The marks of another lineage would make this node consider its own disk an old copy.
         self.compare_origins(peer, theirs, members)?;
         match (&self.disk, theirs) {
@@ -241,6 +247,11 @@ impl Admission {
                 known.map_or(Ok(()), |known| boot.check_not_twin(peer, known.boot))?;
             }
             _ => lock(&self.state).boots.observe(peer, boot)?,
+        }
+        // The cluster may get its lineage before this handshake ends. A replacement then receives it only from a peer
+        // whose disk it recognises.
+        if was_empty && let Some(theirs) = theirs.filter(|it| it.origin() == Origin::Unnamed) {
+            theirs.own.into_iter().for_each(|mark| self.observe(peer, mark));
         }
         let mut state = lock(&self.state);
         // An empty peer may yet take the lineage of another node.
@@ -410,9 +421,15 @@ impl Admission {
             Meeting::Wait => {
                 Err(std::io::Error::other("neither node has reached a member yet").into())
             }
-            Meeting::Differ => Err(self
-                .mismatch(peer, Subject::Lineage, &own.to_string(), &contact.origin.to_string())
-                .into()),
+            Meeting::Differ => {
+                let subject = match (own, contact.origin) {
+                    (Origin::Restored(_), Origin::Restored(_)) => Subject::Restore,
+                    _ => Subject::Lineage,
+                };
+                Err(self
+                    .mismatch(peer, subject, &own.to_string(), &contact.origin.to_string())
+                    .into())
+            }
         }
     }
 
@@ -454,6 +471,7 @@ impl Admission {
             ),
             Subject::Setting(name) => (name, "correct the options of this node"),
             Subject::Lineage => ("lineage", OTHER_CLUSTER),
+            Subject::Restore => ("lineage", OTHER_RESTORE),
             Subject::Skips => ("recover --skip", OTHER_SKIPS),
         };
         let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}: {remedy}"));
@@ -560,6 +578,29 @@ mod tests {
                 assert_eq!(compared.is_ok(), has_stored && !is_other_empty, "{compared:?}");
             }
         }
+    }
+
+    #[test]
+    fn replacement_receives_a_lineage_that_is_created_during_its_first_handshake() {
+        let boot = BootId { incarnation: Incarnation::first(), nonce: 0 };
+        let node = |id: u32, is_empty| {
+            let directory = tempfile::tempdir().unwrap();
+            let disk = Arc::new(Disk::boot(directory.path(), boot, is_empty).unwrap());
+            let (id, own) = (NodeId::new(id), (Some(Arc::clone(&disk)), true));
+            (Admission::new(id, Vec::new(), own, Planted::default(), |_| {}), disk, directory)
+        };
+        let ((member, stored, _first), (replacement, new, _second)) =
+            (node(1, false), node(2, true));
+        stored.observe(replacement.here, Identity::new(7, true).begin(boot));
+        let admit = |to: &Admission, from: &Admission| {
+            to.admit(from.here, boot, from.declare(to.here).as_ref(), None).unwrap();
+        };
+        admit(&replacement, &member);
+        let named = Origin::Founded(Lineage::random());
+        stored.decide(|_| Some(named)).unwrap();
+        admit(&member, &replacement);
+        admit(&replacement, &member);
+        assert_eq!(new.origin(), named);
     }
 
     #[test]
