@@ -177,7 +177,8 @@ impl Connector {
     /// Reconnects immediately, because no messages can be sent to that node until then. Also marks the node as seen, so
     /// that its exit is reported even if it happens before the reconnect.
     pub(crate) fn called(&mut self, now: Instant) {
-        self.met = true;
+        // An inbound connection does not show at which of several addresses the node listens.
+        self.met |= self.addresses.len() == 1;
         self.rest = self.net.limits.rest_min;
         // Restart a pending attempt, which may be old and delayed by the OS's own retransmission backoff.
         if let State::Backoff { .. } | State::Connecting { .. } = self.state {
@@ -425,14 +426,14 @@ impl Connector {
         self.rest = self.net.limits.rest_max.min(2 * self.rest);
         self.state = State::Backoff { until };
         self.line.closed(&self.at, broken);
+        if deserted && std::mem::take(&mut self.met) {
+            self.line.ended();
+        }
         if !was_open && self.addresses.len() > 1 {
             self.turn = (self.turn + 1) % self.addresses.len();
             self.at = Destination::new(self.addresses[self.turn].clone(), self.net.resolve);
-            // Only the refusal of all addresses would show that the process has exited.
+            // A refusal at the next address does not show that the process at this one has exited.
             self.met = false;
-        }
-        if deserted && std::mem::take(&mut self.met) {
-            self.line.ended();
         }
     }
 }
