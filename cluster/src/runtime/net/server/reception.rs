@@ -150,9 +150,7 @@ impl Reception {
             }
             // An application would adopt the roster of a recovery that may yet be refused, and forget the serving nodes.
             Initiator::Client
-                if node.is_none()
-                    && roster.has_changes()
-                    && self.unlisted.as_ref().is_some_and(|it| it.is_pending()) =>
+                if node.is_none() && roster.has_changes() && self.is_checking_start() =>
             {
                 return Err(std::io::Error::other("the node is checking its recovery").into());
             }
@@ -192,6 +190,10 @@ impl Reception {
         }
     }
 
+    fn is_checking_start(&self) -> bool {
+        self.unlisted.as_ref().is_some_and(|it| it.is_pending())
+    }
+
     /// Handles a frame from a peer, and delivers a message to the node.
     pub(crate) fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), ConnectionError> {
         match frame.kind {
@@ -225,7 +227,9 @@ impl Reception {
         match frame.kind {
             Kind::Request => self.inbox.request(session, frame),
             Kind::RosterChange => {
-                session.change_roster(self.inbox.gate(), &self.roster_tasks, frame)
+                // A node that joined would spread the roster of a recovery that may yet be refused.
+                let tasks = Some(&self.roster_tasks).filter(|_| !self.is_checking_start());
+                session.change_roster(self.inbox.gate(), tasks, frame)
             }
             Kind::GaugesRequest => {
                 if let Some(reply) = session.ask_gauges(self.inbox.gate(), frame)? {

@@ -133,22 +133,26 @@ impl Session {
         Ok(())
     }
 
-    /// Handles a request to change the roster.
+    /// Handles a request to change the roster. `roster_tasks` is `None` while the server accepts no changes.
     pub(crate) fn change_roster(
         self: &Arc<Self>,
         gate: &Arc<RequestGate>,
-        roster_tasks: &Sender<RosterTask>,
+        roster_tasks: Option<&Sender<RosterTask>>,
         frame: &Frame<'_>,
     ) -> Result<(), Refused> {
         let change = frame::read(frame.body)?;
         if !self.has(Access::Admin) {
             self.count_denial(Access::Admin);
             self.reply_to_change(&ChangeReply::Denied);
-        } else if let Some(asked) = self.admit(gate, frame) {
+        } else if let Some(roster_tasks) = roster_tasks
+            && let Some(asked) = self.admit(gate, frame)
+        {
             let reply = move |reply| asked.client.reply_to_change(&reply);
             let _ = roster_tasks.send(RosterTask::Change(change, Box::new(reply)));
         } else {
-            self.reply_to_change(&ChangeReply::NotYet("a node is busy or stopping".to_owned()));
+            self.reply_to_change(&ChangeReply::NotYet(
+                "a node is starting, busy or stopping".to_owned(),
+            ));
         }
         Ok(())
     }
