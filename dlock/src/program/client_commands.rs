@@ -79,7 +79,7 @@ impl Member {
     }
 
     pub(crate) fn remove(&self) -> anyhow::Result<()> {
-        let remedy = "start or remove the stopped voters, and readmit the replaced ones first (see `status`)";
+        let remedy = "another voter must remain; start or remove the stopped voters, and readmit the replaced ones first (see `status`)";
         self.change(&Request::Remove { node: self.node }, true, remedy.to_owned())?;
         Ok(say!("{} does not count any more", self.node)?)
     }

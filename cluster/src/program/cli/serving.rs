@@ -39,6 +39,8 @@ const GLANCE: Duration = Duration::from_millis(100);
 const UPKEEP: Duration = Duration::from_secs(5);
 /// The time that a stopping node waits for in-flight work.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The problem of a node that is no longer on the roster.
+const FORGOTTEN: &str = "this node was forgotten: stop it, or add it again with `members add`";
 
 /// The options for running a node until it receives a stop signal.
 #[derive(Clone, Debug, clap::Args)]
@@ -319,7 +321,11 @@ impl<N: NetNode> Running<N> {
             if let (NodeState::Up(standing), Some(report)) = (state, report) {
                 tell_leader(node, standing, &mut led);
                 let is_replaced = report.gauge(DISK_REPLACED).is_some_and(|count| count > 0);
-                if let Some(problem) = problems.update(report.problem, platform::now()) {
+                // A forgotten node receives no further changes, so its own diagnosis is out of date.
+                let is_forgotten =
+                    self.server.running.state.peers.latest().roster.is_forgotten(node);
+                let problem = is_forgotten.then(|| FORGOTTEN.to_owned()).or(report.problem);
+                if let Some(problem) = problems.update(problem, platform::now()) {
                     warn!(target: TARGET, %node, "{problem}");
                 }
                 if is_replaced == counts {

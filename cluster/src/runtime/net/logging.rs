@@ -144,6 +144,11 @@ pub(super) fn expiring(certificate: &Path, days: u64) {
     warn!(target: "cluster::net", %certificate, days, "expires soon, or has expired: new connections fail after expiry");
 }
 
+/// Logs that `node` reaches its peers, but they do not reach it.
+pub(super) fn uncalled(node: NodeId, at: &Address) {
+    warn!(target: "cluster::net", %node, %at, "no peer connects to this node: check its listed address and the firewall");
+}
+
 /// Logs a failed attempt of a joining node to become a full member. The events of a join keep their released target.
 pub(super) fn not_promoted(node: NodeId, error: &dyn Display) {
     info!(target: "cluster::cli::serving", %node, %error, "not a full member yet");
