@@ -31,7 +31,9 @@ pub enum OpenError {
     Missing,
     /// The directory contains a file that does not belong to a log, so the path is probably wrong. Nothing was changed.
     /// Hidden files and other files of file managers are ignored.
-    #[error("{file} is not a log file, expected only log files in the log's directory")]
+    #[error(
+        "{file} is not a log file, expected only log files in the log's directory: check the path, or move that file elsewhere"
+    )]
     Foreign {
         /// The name of the unexpected file.
         file: String,

@@ -76,15 +76,18 @@ impl RestoreArgs {
         let restore = Restore::new(lineage.get(), platform::wall_clock());
         let config = Config::default();
         let Some(file) = self.file else {
-            lineage
-                .create_directory(self.data, ServiceNode::restore_other(&restore, &config, id))?;
+            lineage.create_directory_for::<ServiceNode>(
+                self.data,
+                id,
+                ServiceNode::restore_other(&restore, &config, id),
+            )?;
             return Ok(say!("{id} is ready, and will receive the data from the first node")?);
         };
         let members = Members::new(self.voters)?;
         let records = Reader::open(&file, KIND)
             .and_then(|backup| ServiceNode::restore_first(&restore, &config, &members, id, backup))
             .with_context(|| file.display().to_string())?;
-        lineage.create_directory(self.data, records)?;
+        lineage.create_directory_for::<ServiceNode>(self.data, id, records)?;
         say!("{id} is restored")?;
         say!("start the nodes only after the old cluster has been down for the longest TTL")?;
         for other in members.iter().filter(|&other| other != id) {

@@ -5,7 +5,7 @@ use cluster::cli::{RecoverArgs, say};
 use dlock::ServiceNode;
 
 pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
-    let (data, id, members) = left.node()?;
+    let (data, id, members) = left.node_of::<ServiceNode>()?;
     let open = || {
         ServiceNode::survivor(data, id, members.clone()).with_context(|| data.display().to_string())
     };

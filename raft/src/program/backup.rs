@@ -81,14 +81,18 @@ impl RestoreArgs {
         let restore = Restore::new(lineage.get(), platform::wall_clock());
         let config = Config::new(Map::default()).with_witnesses(self.witnesses);
         let Some(file) = self.file else {
-            lineage.create_directory(self.data, restore.other(&config, id))?;
+            lineage.create_directory_for::<Service<Map>>(
+                self.data,
+                id,
+                restore.other(&config, id),
+            )?;
             return Ok(say!("{id} is ready, and will receive the data from the first node")?);
         };
         let members = Members::new(self.voters)?;
         let records = Reader::open(&file, KIND)
             .and_then(|backup| restore.first(&config, &members, id, backup))
             .with_context(|| file.display().to_string())?;
-        lineage.create_directory(self.data, records)?;
+        lineage.create_directory_for::<Service<Map>>(self.data, id, records)?;
         say!("{id} is restored")?;
         for other in members.iter().filter(|&other| other != id) {
             say!(

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow};
 use cluster::cli::{RecoverArgs, SkipOutcome, say};
+use raft::protocol::Raft;
 use raft::recovery::{SkipError, Skipped, Survey, Survivor, skip};
 use raft::{Config, LogIndex};
 
@@ -31,7 +32,7 @@ const WITNESS: &str = "this node is a witness, which stores no commands: start i
 const LAGS: &str = "if the index is right, this node only lags: start it unchanged, and never recover the cluster from it";
 
 pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<()> {
-    let (data, id, members) = left.node()?;
+    let (data, id, members) = left.node_of::<Raft<Map>>()?;
     let open = || {
         Survivor::open(data, id, members.clone(), &Config::new(Map::default())).with_context(|| {
             let data = data.display();

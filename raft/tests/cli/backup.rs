@@ -91,6 +91,10 @@ fn mistakes_are_reported_and_create_nothing() {
         (&*format!("{backup} file"), 1, "expected a new file"),
         (&format!("{backup} new"), 69, "new was not written"),
         ("run --cluster tests --id 1 --nodes 1=127.0.0.1:1 --data 1/journal", 1, "use its parent"),
+        (&format!("{backup} 1/journal/new"), 1, "is a node's journal"),
+        ("restore --data 1/journal --id 1 --voters 1 file", 1, "expected an empty directory"),
+        ("recover --id 2 --nodes 1,2 --data 1/journal", 2, "that of n1"),
+        ("recover --id 2 --nodes 1,2 --data 1/journal/../journal/.", 2, "that of n1"),
         ("recover --id 1 --nodes 1 --data 1 --skip 1", 1, "is a configuration"),
         ("recover --id 1 --nodes 1 --data 1 --skip 2", 1, "opens a client session"),
         ("verify short", 1, "short: the backup is truncated"),
@@ -105,4 +109,27 @@ fn mistakes_are_reported_and_create_nothing() {
         let said = check(&nodes, words, code);
         assert!(said.contains(expected) && !path("new").exists(), "{words}: {said}");
     }
+    check(&nodes, "recover --id 1 --nodes 1 --data 1/journal --survivors 1", 0);
+    nodes.boot(0);
+    answers(nodes.fronts[0], &["GET", "sky"], "blue");
+}
+
+#[test]
+fn restored_directory_refuses_another_id_and_another_program() {
+    let mut nodes = Nodes::start_each(1, |_| Vec::new()).seeded();
+    back_up(&nodes);
+    nodes.kill(0);
+    fs::remove_dir_all(nodes.data(0)).unwrap();
+    check(&nodes, "restore --data 1 --id 1 --voters 1 file", 0);
+    let said = check(&nodes, "run --cluster tests --id 2 --nodes 2=127.0.0.1:0 --data 1", 1);
+    assert!(said.contains("a restore for node n1"), "{said}");
+    nodes.boot(0);
+    answers(nodes.fronts[0], &["GET", "sky"], "blue");
+
+    nodes.kill(0);
+    let metadata = nodes.data(0).join("passport");
+    let text = fs::read_to_string(&metadata).unwrap().replace("pattern raft", "pattern dlock");
+    fs::write(metadata, text).unwrap();
+    let said = check(&nodes, "recover --id 1 --nodes 1 --data 1 --survivors 1", 1);
+    assert!(said.contains("pattern dlock") && !nodes.data(0).join("recovering").exists(), "{said}");
 }

@@ -24,12 +24,16 @@ impl BackupTarget {
     /// Writes the backup with `write`. A file appears only when it is complete.
     ///
     /// # Errors
-    /// Fails if the file exists, if the backup would go to a terminal, if `write` fails, or on an I/O error.
+    /// Fails if the file exists, if the backup would go to a terminal or into a journal, if `write` fails, or on an I/O error.
     pub fn write<T, E: From<io::Error>>(
         &self,
         write: impl FnOnce(&mut dyn Write) -> Result<T, E>,
     ) -> Result<T, E> {
         if !self.is_stream() {
+            if wal::Wal::is_begun(platform::fs::parent(&self.file)) {
+                let problem = "its directory is a node's journal, expected any other directory";
+                return Err(io::Error::other(problem).into());
+            }
             return platform::fs::create_atomically(&self.file, "backup", |file| write(file));
         }
         if !platform::is_simulated() && io::stdout().is_terminal() {

@@ -2,18 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser as _};
+use wal::Wal;
+
 use super::{Failure, node};
 use crate::runtime::net::{
-    DataDirError, Skips, Succession, accept_old_copy, check_unused, forget_lost, owner_of,
-    read_succession, store_succession,
+    DataDirError, Skips, Succession, accept_old_copy, check_pattern, check_unused, forget_lost,
+    owner_of, read_succession, store_succession,
 };
-use crate::{InvalidConfig, Members, NodeId};
+use crate::{InvalidConfig, Members, Node, NodeId};
 
 /// A stopped surviving node, and the nodes that will continue with its data.
 #[derive(Clone, Debug, clap::Args)]
 pub struct RecoverArgs {
     /// Data directory of a surviving node, which must be stopped
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().map(data_directory))]
     data: PathBuf,
     /// Id of the surviving node
     #[arg(long, value_parser = node)]
@@ -25,6 +28,15 @@ pub struct RecoverArgs {
     /// option, the command only shows the members
     #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = node, alias = "go-on-with")]
     survivors: Vec<NodeId>,
+}
+
+/// Returns the data directory if `path` is the journal in it, and `path` otherwise.
+fn data_directory(path: PathBuf) -> PathBuf {
+    // The name of the journal may be hidden behind `.` or a link.
+    let real = if platform::is_simulated() { None } else { path.canonicalize().ok() };
+    let mut spellings = [Some(path.clone()), real].into_iter().flatten();
+    let journal = spellings.find(|it| it.ends_with("journal") && Wal::is_begun(it));
+    journal.map_or(path, |it| platform::fs::parent(&it).to_owned())
 }
 
 /// The result of an attempt to delete an entry from a node's log.
@@ -50,8 +62,22 @@ impl RecoverArgs {
     ///
     /// # Errors
     /// Returns [`Failure::Invalid`] if the directory belongs to another node or the member list is invalid, and
-    /// [`Failure::Directory`] if the directory cannot be used.
+    /// [`Failure::Directory`] if the directory cannot be used or belongs to another protocol than that of `N`.
+    pub fn node_of<N: Node>(&self) -> Result<(&Path, NodeId, Members), Failure> {
+        check_pattern(&self.data, N::PATTERN)?;
+        self.checked_node()
+    }
+
+    /// Like [`node_of`](Self::node_of), but accepts the directory of any protocol.
+    ///
+    /// # Errors
+    /// Fails like [`node_of`](Self::node_of).
+    #[deprecated = "use `node_of`, which also refuses the directory of another protocol"]
     pub fn node(&self) -> Result<(&Path, NodeId, Members), Failure> {
+        self.checked_node()
+    }
+
+    fn checked_node(&self) -> Result<(&Path, NodeId, Members), Failure> {
         let Self { data, id, nodes, .. } = self;
         if let Some(owner) = owner_of(data)?.filter(|owner| owner != id) {
             let (found, expected) = (format!("that of {owner}"), format!("that of {id}"));
@@ -83,9 +109,18 @@ impl RecoverArgs {
     ) -> Result<Option<T>, E> {
         let Self { data, nodes, survivors, .. } = self;
         let nodes = Vec::from_iter(nodes.iter().copied().chain(known));
-        (!survivors.is_empty())
-            .then(|| forget_lost(data, &nodes, survivors, || recover(survivors)))
-            .transpose()
+        if survivors.is_empty() {
+            Ok(None)
+        } else if self.is_journal() {
+            recover(survivors).map(Some)
+        } else {
+            forget_lost(data, &nodes, survivors, || recover(survivors)).map(Some)
+        }
+    }
+
+    /// Returns `true` if the directory is the journal of a node without a server. A journal tolerates no further files.
+    fn is_journal(&self) -> bool {
+        Wal::is_begun(&self.data)
     }
 
     /// Returns the term and the index by which the log ranks among the survivors, given those of its `last` entry. A
@@ -104,6 +139,9 @@ impl RecoverArgs {
     /// # Errors
     /// Fails if the directory cannot be written.
     pub fn record(&self, base: (u64, u64), term: u64) -> Result<(), DataDirError> {
+        if self.is_journal() {
+            return Ok(());
+        }
         store_succession(&self.data, &Succession { base, term, survivors: self.survivors.clone() })
     }
 
@@ -119,7 +157,7 @@ impl RecoverArgs {
         delete: impl FnOnce() -> (SkipOutcome, T),
     ) -> Result<T, DataDirError> {
         if owner_of(&self.data)?.is_none() {
-            // No server has used the directory. It may be a journal, which tolerates no further files.
+            // No server has used the directory, which may be a journal or a mistyped path.
             return Ok(delete().1);
         }
         let mut skips = Skips::read(&self.data)?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use platform::fs::{self, File, Mode};
-use wal::{Files, Os, OsLock};
+use wal::{Files, Os, OsLock, Wal};
 
 use crate::NodeId;
 use crate::net::id::{ClusterId, Incarnation};
@@ -56,7 +56,8 @@ pub enum DataDirError {
 }
 
 /// The contents of the node metadata file, which has four lines of text: `cluster orders`, `node n1`, `incarnation 7`
-/// and `pattern raft`. The last line is absent if the protocol has no name or an earlier release wrote the file.
+/// and `pattern raft`. The last line is absent if the protocol has no name or an earlier release wrote the file. The
+/// name of the cluster is empty from a restore until the node's first start.
 #[derive(Debug, PartialEq, Eq)]
 struct NodeMetadata {
     cluster: String,
@@ -91,6 +92,11 @@ impl DataDir {
         &self.path
     }
 
+    /// Durably reserves an unused directory for `node` of the protocol `pattern`, in any cluster.
+    pub(crate) fn reserve(&self, node: NodeId, pattern: &str) -> Result<(), DataDirError> {
+        NodeMetadata::new("", node, pattern).write(&self.path)
+    }
+
     /// Checks that the directory is unused or belongs to `owner`.
     pub(crate) fn check_owner(&self, owner: Owner<'_>) -> Result<(), DataDirError> {
         self.next_metadata(owner).map(drop)
@@ -112,29 +118,47 @@ impl DataDir {
         (cluster, node, pattern): Owner<'_>,
     ) -> Result<(NodeMetadata, bool), DataDirError> {
         let before = NodeMetadata::read(&self.path)?;
-        let mut own = NodeMetadata {
-            cluster: cluster.to_string(),
-            node: node.to_string(),
-            incarnation: Incarnation::first(),
-            pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
-        };
-        if let Some(before) = &before {
-            if !own.may_follow(before) {
-                let (found, mut expected) =
-                    (before.owner(), format!("{}: check the id and the directory", own.owner()));
-                if (&own.cluster, &own.pattern) == (&before.cluster, &before.pattern) {
-                    expected += &format!(
-                        "; to reuse the directory, first run `members forget {0}`, with {0} running if the majority needs \
+        let mut own = NodeMetadata::new(&cluster.to_string(), node, pattern);
+        if let Some(before) = before.as_ref().filter(|it| !own.may_follow(it)) {
+            let (found, mut expected) =
+                (before.owner(), format!("{}: check the id and the directory", own.owner()));
+            if before.is_reservation() {
+                expected += "; if the restore was wrong, empty it and repeat the restore";
+            } else if (&own.cluster, &own.pattern) == (&before.cluster, &before.pattern) {
+                expected += &format!(
+                    "; to reuse the directory, first run `members forget {0}`, with {0} running if the majority needs \
                          it, and then empty it",
-                        before.node
-                    );
-                }
-                return Err(DataDirError::Foreign { path: self.path.join(FILE), found, expected });
+                    before.node
+                );
             }
-            own.incarnation = before.incarnation.next();
+            return Err(DataDirError::Foreign { path: self.path.join(FILE), found, expected });
         }
+        let before = before.filter(|it| !it.is_reservation());
+        own.incarnation = before.as_ref().map_or(own.incarnation, |it| it.incarnation.next());
         Ok((own, before.is_some()))
     }
+}
+
+/// Checks that `directory` is not itself a journal, which would refuse to open with a server's files in it.
+pub(crate) fn check_not_journal(directory: &Path) -> Result<(), DataDirError> {
+    if !Wal::is_begun(directory) {
+        return Ok(());
+    }
+    let (path, found) = (directory.to_owned(), "a node's journal".to_owned());
+    let expected = "a data directory: check the directory, and use its parent".to_owned();
+    Err(DataDirError::Foreign { path, found, expected })
+}
+
+/// Checks that `directory` does not belong to another protocol than `pattern`.
+#[cfg(feature = "cli")]
+pub(crate) fn check_pattern(directory: &Path, pattern: &str) -> Result<(), DataDirError> {
+    let stored = NodeMetadata::read(directory)?.and_then(|it| it.pattern);
+    let Some(stored) = stored.filter(|it| it != pattern) else { return Ok(()) };
+    Err(DataDirError::Foreign {
+        path: directory.join(FILE),
+        found: format!("pattern {stored}"),
+        expected: format!("pattern {pattern}: use the program that runs this node"),
+    })
 }
 
 /// Fails if a server is running in `directory`.
@@ -143,7 +167,7 @@ pub(crate) fn check_unused(directory: &Path) -> Result<(), DataDirError> {
     fs::exists(&directory.join(LOCK)).then(|| DataDir::enter(directory)).transpose().map(drop)
 }
 
-/// Returns the node that owns `directory`, or `None` if no server has ever started there.
+/// Returns the node that owns `directory`, or `None` if no server has started there and no restore has named a node.
 ///
 /// # Errors
 /// Returns [`DataDirError::Unreadable`] if the node metadata file is malformed, and [`DataDirError::Failed`] if it
@@ -159,6 +183,19 @@ pub fn owner_of(directory: impl AsRef<Path>) -> Result<Option<NodeId>, DataDirEr
 }
 
 impl NodeMetadata {
+    fn new(cluster: &str, node: NodeId, pattern: &str) -> Self {
+        Self {
+            cluster: cluster.to_owned(),
+            node: node.to_string(),
+            incarnation: Incarnation::first(),
+            pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
+        }
+    }
+
+    fn is_reservation(&self) -> bool {
+        self.cluster.is_empty()
+    }
+
     fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
         let text = match read(directory, FILE, LENGTH_MAX) {
             Ok(Some(text)) => text,
@@ -200,13 +237,18 @@ impl NodeMetadata {
 
     /// Returns `true` if `before` describes the same node, cluster and protocol.
     fn may_follow(&self, before: &Self) -> bool {
-        let same = self.cluster == before.cluster && self.node == before.node;
+        let same =
+            (before.is_reservation() || self.cluster == before.cluster) && self.node == before.node;
         same && (before.pattern.is_none() || self.pattern == before.pattern)
     }
 
     fn owner(&self) -> String {
         let pattern = self.pattern.as_ref().map(|it| format!(", pattern {it}"));
-        format!("cluster {}, node {}{}", self.cluster, self.node, pattern.unwrap_or_default())
+        let node = format!("node {}{}", self.node, pattern.unwrap_or_default());
+        match self.is_reservation() {
+            true => format!("a restore for {node}"),
+            false => format!("cluster {}, {node}", self.cluster),
+        }
     }
 }
 
@@ -338,6 +380,20 @@ mod tests {
         }
         assert_eq!(own(directory.path()).expect("its own"), (first.next(), true));
         assert_eq!(owner_of(directory.path()).expect("readable"), Some(NodeId::new(1)));
+    }
+
+    #[test]
+    fn reserved_directory_accepts_only_its_node_and_protocol() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let reserve = DataDir::enter(directory.path()).map(|it| it.reserve(NodeId::new(1), "raft"));
+        reserve.expect("unlocked").expect("it is written");
+        for (node, pattern) in [(2, "raft"), (1, "dlock")] {
+            let refused = next_incarnation(directory.path(), "orders", node, pattern);
+            let text = refused.expect_err("another owner").to_string();
+            assert!(text.contains("a restore for node n1, pattern raft"), "{text}");
+        }
+        assert!(!own(directory.path()).expect("its own").1, "the node has not run before");
+        assert!(next_incarnation(directory.path(), "others", 1, "raft").is_err());
     }
 
     /// Earlier releases did not record the protocol in the metadata file.

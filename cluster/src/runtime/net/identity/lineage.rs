@@ -18,10 +18,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::data_dir::{self, DataDir, DataDirError, failed};
-use crate::InvalidConfig;
 use crate::net::mutants::{Bug, Planted};
 use crate::runtime::jitter;
 use crate::runtime::store::{Journal, NODE_LOCK, Store};
+use crate::{InvalidConfig, Node, NodeId};
 
 const FILE: &str = "lineage";
 /// An empty file that exists while a restore writes the directory.
@@ -56,8 +56,40 @@ impl Lineage {
         directory: impl AsRef<Path>,
         records: impl IntoIterator<Item = R>,
     ) -> Result<(), DataDirError> {
-        let directory = directory.as_ref();
-        let _lock = DataDir::enter(directory)?;
+        self.create(directory.as_ref(), None, records)
+    }
+
+    /// Like [`create_directory`](Self::create_directory), but only the node `id` of the protocol `N` can start in the
+    /// directory.
+    ///
+    /// # Errors
+    /// Fails like [`create_directory`](Self::create_directory).
+    pub fn create_directory_for<N: Node>(
+        self,
+        directory: impl AsRef<Path>,
+        id: NodeId,
+        records: impl IntoIterator<Item = N::Record>,
+    ) -> Result<(), DataDirError>
+    where
+        N::Record: Serialize + DeserializeOwned,
+    {
+        self.create(directory.as_ref(), Some((id, N::PATTERN)), records)
+    }
+
+    fn create<R: Serialize + DeserializeOwned>(
+        self,
+        directory: &Path,
+        owner: Option<(NodeId, &str)>,
+        records: impl IntoIterator<Item = R>,
+    ) -> Result<(), DataDirError> {
+        // The lock file would stay behind in a directory that has another purpose.
+        if fs::is_dir(directory)
+            && !fs::exists(&directory.join(NODE_LOCK))
+            && !is_unfinished(directory)
+        {
+            check_empty(directory).map_err(failed("restore into", directory))?;
+        }
+        let data_dir = DataDir::enter(directory)?;
         let journal = directory.join("journal");
         if !is_unfinished(directory) {
             check_empty(directory).map_err(failed("restore into", directory))?;
@@ -69,6 +101,7 @@ impl Lineage {
         }
         // The lineage comes first, so that an earlier release cannot bring the records to the old cluster.
         self.write(directory)?;
+        owner.map(|(id, pattern)| data_dir.reserve(id, pattern)).transpose()?;
         write_journal(&journal, records).map_err(failed("write", &journal))?;
         data_dir::remove(directory, UNFINISHED)
     }

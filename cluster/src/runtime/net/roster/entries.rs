@@ -107,6 +107,13 @@ impl Roster {
         changes
     }
 
+    /// Returns the entries of the ids that a recovery has ever declared lost.
+    pub(crate) fn ever_lost(&self) -> Self {
+        let mut lost = self.clone();
+        lost.0.retain(|&id, _| self.has_lost_since(id, 0));
+        lost
+    }
+
     /// Changes the entry of `id`. Does nothing if an earlier change had the same result.
     pub(crate) fn change(&mut self, id: NodeId, address: Address, is_forgotten: bool) {
         let entry = Entry { version: self.version(id), is_forgotten, address };

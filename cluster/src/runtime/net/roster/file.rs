@@ -11,8 +11,9 @@
 //! The entries with version 0 are the configuration of the last start. If that list may be incomplete, or if the node has
 //! joined, they also include earlier entries that the list omits.
 //!
-//! The file `lost` has the same format, and holds the entries with which a recovery has forgotten the lost nodes. Every
-//! start merges it into the roster, so the lost nodes stay forgotten even if an operator deletes the file `roster`.
+//! The file `lost` has the same format, and holds the entries of the ids that a recovery has declared lost. Every start
+//! merges it into the roster. Even if an operator deletes the file `roster`, the lost nodes therefore stay forgotten, and
+//! a new node with such an id does not pass for the lost one.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -164,9 +165,10 @@ impl RosterFile {
         Some(())
     }
 
-    /// Replaces the file durably. Does nothing if the roster has never changed.
+    /// Replaces the files durably. Does nothing if the roster has never changed.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), DataDirError> {
-        self.write_as(directory, FILE)
+        self.write_as(directory, FILE)?;
+        Self { changes: self.changes.ever_lost(), ..Self::default() }.write_as(directory, LOST_FILE)
     }
 
     fn write_as(&self, directory: &Path, name: &str) -> Result<(), DataDirError> {
@@ -189,7 +191,7 @@ impl RosterFile {
 /// refuses to start in its directory again. If the lost nodes still serve when the node next starts, the node refuses to start.
 ///
 /// # Errors
-/// Fails without effect if the directory is in use or cannot be read, and with the error of `recover`.
+/// Fails without effect if the directory is in use, is a journal or cannot be read, and with the error of `recover`.
 pub fn forget_lost<T, E: From<DataDirError>>(
     directory: impl AsRef<Path>,
     nodes: &[NodeId],
@@ -197,12 +199,16 @@ pub fn forget_lost<T, E: From<DataDirError>>(
     recover: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, E> {
     let directory = directory.as_ref();
+    data_dir::check_not_journal(directory)?;
     let _lock = DataDir::enter(directory)?;
     let before = data_dir::read(directory, LOST_FILE, LENGTH_MAX)?;
     let roster = RosterFile::read(directory)?.unwrap_or_default().roster();
     // The lost nodes may have made changes that no survivor has received. The time exceeds their versions.
     let leap = platform::unix_time().as_secs().max(2 * RECOVERY_LEAP);
     let mut lost = RosterFile::default();
+    for (id, entry) in roster.ever_lost().entries().filter(|it| !it.1.is_forgotten) {
+        lost.changes.insert(id, entry.clone());
+    }
     for id in roster
         .entries()
         .map(|(id, _)| id)
@@ -294,6 +300,22 @@ mod tests {
         let restarted = stored.restarted(NodeId::new(1), given, true);
         assert_eq!(restarted.roster(), file("node 2 0 b:1\nnode 3 0 c:1\nnode 4 0 d:1").roster());
         assert!(!restarted.has_joined, "the next start must read the list too");
+    }
+
+    #[test]
+    fn reused_id_of_a_lost_node_keeps_its_version_without_the_roster() {
+        let (directory, ids) = (tempfile::tempdir().unwrap(), [1, 2, 3].map(NodeId::new));
+        let directory = directory.path();
+        let recover = |kept| forget_lost(directory, &ids, kept, || Ok::<_, DataDirError>(()));
+        let read = || RosterFile::read(directory).unwrap().unwrap();
+        recover(&ids[..1]).unwrap();
+        let mut file = read();
+        file.changes.change(ids[1], "new:1".parse().unwrap(), false);
+        file.write(directory).unwrap();
+        recover(&ids[..2]).unwrap();
+        data_dir::remove(directory, FILE).unwrap();
+        assert_eq!(read().roster().get(ids[1]), file.changes.get(ids[1]));
+        assert!(read().roster().is_forgotten(ids[2]));
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::net::error::StartError;
 use crate::net::id::{ClusterId, Incarnation};
 use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
-use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
+use crate::net::identity::data_dir::{self, DataDir, DataDirError, Owner};
 use crate::net::identity::disk::{self, Disk};
 use crate::net::identity::origin::Origin;
 use crate::net::identity::{lineage, skips, voters};
@@ -141,7 +141,11 @@ impl Setup {
     pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
-        self.check_not_journal()?;
+        self.directory
+            .as_deref()
+            .filter(|_| self.journal.is_some())
+            .map(data_dir::check_not_journal)
+            .transpose()?;
         self.directory.as_deref().map(lineage::check_finished).transpose()?;
         self.directory.as_deref().map(skips::check_finished).transpose()?;
         self.directory.as_deref().map(Founding::check_not_refused).transpose()?;
@@ -275,17 +279,6 @@ impl Setup {
             }
         }
         Ok(founders::is_late(directory))
-    }
-
-    /// Checks that the directory is not itself a journal, which would refuse to open with this server's files in it.
-    fn check_not_journal(&self) -> Result<(), DataDirError> {
-        let Some(path) =
-            self.directory.clone().filter(|it| self.journal.is_some() && Wal::is_begun(it))
-        else {
-            return Ok(());
-        };
-        let expected = "a data directory: check the directory, and use its parent".to_owned();
-        Err(DataDirError::Foreign { path, found: "a node's journal".to_owned(), expected })
     }
 
     /// Checks that a node whose peers were all forgotten has its journal. It would otherwise found that cluster again, without data.
