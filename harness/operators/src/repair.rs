@@ -211,6 +211,13 @@ fn check_announced(site: &Site, listed: &BTreeSet<(Id, String)>) -> Result<(), F
     Err(Failure::new("a typing error has an effect beyond its command line", detail))
 }
 
+/// Accepts the ids of the current procedure that no machine has ever had. A node drops such an id only if it reaches a
+/// peer when it starts, which a fault may prevent. The repair must then forget the id.
+pub(crate) fn allow_invented_ids(site: &Site) {
+    let state = &mut *site.state();
+    state.announced.extend(state.given.iter().filter(|it| it.0 > state.last_id).cloned());
+}
+
 /// Checks that a wrong command line has not changed the addresses that the other nodes use.
 pub(crate) fn check_confined(site: &Site) -> Result<(), Failure> {
     let is_right = |host: &HostId| site.host(*host, |it| it.line == it.right_line);

@@ -123,6 +123,7 @@ fn keep_copies(site: &Site) {
 /// Performs `step`, and makes the cluster healthy. Returns `true` if the operator has made a mistake.
 fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool, Failure> {
     site.note(format_args!("# procedure: {:?}", step.procedure));
+    site.state().given.clear();
     let mut rng = Rng::from_seed(step.seed);
     let bystander = step.situation.map(|it| Bystander::new(site, it, rng.fork(3)));
     let bystander = bystander.transpose().map_err(stalled)?;
@@ -167,6 +168,9 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool,
     if step.mistake != Some(Mistake::SwitchOn) {
         // The mistake goes unnoticed for a while.
         sleep(rng.span(SECOND..=6 * SECOND));
+    }
+    if step.has_faults {
+        repair::allow_invented_ids(site);
     }
     if step.mistake == Some(Mistake::Mistype) {
         repair::check_confined(site)?;

@@ -51,6 +51,8 @@ pub(crate) struct Host {
     pub(crate) is_lost: bool,
     /// Whether the machine had left a cluster that was later restored or created again.
     pub(crate) is_outlived: bool,
+    /// Whether the machine was lost as the only voter of its cluster.
+    pub(crate) was_sole_voter: bool,
     pub(crate) process: Option<Process>,
     restart_at: Duration,
     /// The last words of the node, if it exited with an error since the operator last started it.
@@ -79,6 +81,8 @@ pub(crate) struct State {
     pub(crate) has_rack: bool,
     /// The addresses that a command or a node itself has given for each node.
     pub(crate) announced: BTreeSet<(Id, String)>,
+    /// The entries in the `--nodes` of any node since the current procedure began.
+    pub(crate) given: BTreeSet<(Id, String)>,
     /// The ids that may vote without an address, because a restore has mistyped them or the lists omit them.
     pub(crate) unlisted_voters: BTreeSet<Id>,
     /// The nodes that a command has moved.
@@ -424,6 +428,8 @@ impl Site {
         }
         self.typed(host, format_args!("{} run {line} &", self.program));
         self.state().announced.extend(own_entry(line));
+        let list = option(line, "--nodes").unwrap_or_default();
+        self.state().given.extend(list.split(',').filter_map(entry));
         let process = self.spawn_node(&self.machine(host), line);
         self.host(host, |it| {
             if !it.line.is_empty() && it.line == it.right_line {
@@ -504,6 +510,7 @@ impl Host {
             is_enabled: false,
             is_lost: false,
             is_outlived: false,
+            was_sole_voter: false,
             process: None,
             restart_at: Duration::ZERO,
             refusal: None,

@@ -6,7 +6,7 @@ use cluster::Rng;
 use platform::thread::sleep;
 
 use crate::operator::{Operator, Stalled};
-use crate::plan::{Procedure, Situation};
+use crate::plan::{Procedure, Rarity, Situation};
 use crate::procedures::{ALERT, add_spare, lose, renew};
 use crate::program::Program;
 use crate::site::{HostId, Id, Site};
@@ -55,7 +55,12 @@ impl Bystander {
             (Situation::Spare, _) => false,
             // A join, a change of the layout and a rebuild need all listed nodes, and so does the first change of `bully`.
             (Situation::LostSpare, Program::Quorum) => ![Restart, Readdress].contains(&procedure),
-            (Situation::LostSpare, _) => false,
+            // Without the node that it changes, a cluster of two has no majority of the listed nodes.
+            (Situation::LostSpare, _) => {
+                procedure != Restart && self.operator.site.members().len() < 3
+            }
+            // With R = N, no node is ready while a replica is down.
+            _ if self.operator.site.rarity == Some(Rarity::SingleCopy) => true,
             (_, Program::Bully | Program::Quorum) => procedure != Restart,
             (Situation::Unrenewed, _) if procedure == Restart => true,
             // The other procedures take a further member down, or may name this node.

@@ -17,11 +17,13 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
     let is_retired = |host: &HostId| !members.values().any(|it| it == host);
     let mut retired =
         Vec::from_iter(site.hosts(|it| !it.line.is_empty()).into_iter().filter(is_retired));
+    // No program can detect a lost majority that reaches no survivor.
+    retired.retain(|&host| !site.host(host, |it| it.was_sole_voter) || reaches_member(&site, host));
     operator.rng.shuffle(&mut retired);
     let mut informed = retired.clone();
     informed.retain(|&host| reaches_member(&site, host));
     if informed.len() < 2 || operator.rng.below(8) == 0 {
-        // A single machine cannot serve by itself. Several can, if no member tells them better.
+        // Any other machine cannot serve by itself. Several can, if no member tells them better.
         retired.truncate(1);
     } else {
         retired = informed;
@@ -67,7 +69,9 @@ fn add_again(operator: &mut Operator, host: HostId, is_empty: bool) {
     let site = operator.site.clone();
     let id = site.host(host, |it| option(&it.right_line, "--id")?.parse().ok());
     let is_free = |id: &Id| !site.members().contains_key(id);
-    if let Some(id) = id.filter(is_free).filter(|_| reaches_member(&site, host)) {
+    // The disk may have moved to another machine.
+    let has_directory = site.machine(host).copy(DATA).is_some();
+    if let Some(id) = id.filter(is_free).filter(|_| has_directory && reaches_member(&site, host)) {
         sleep(operator.rng.span(SECOND..=10 * SECOND));
         site.state().members.insert(id, host);
         let added = site.run(0, &format!("members add {id}={}", site.address(host)));

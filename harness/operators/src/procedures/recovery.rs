@@ -35,7 +35,10 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     let lost = survivors.split_off(count);
     let learners = match site.program == Program::Raft && operator.rng.below(4) == 0 {
         // The only voter is lost, so it needs no peer to serve when it returns.
-        true if witness.is_none() && operator.coin() => [&survivors, &lost[1..]].concat(),
+        true if witness.is_none() && operator.coin() => {
+            site.host(lost[0].1, |it| it.was_sole_voter = true);
+            [&survivors, &lost[1..]].concat()
+        }
         true => vec![survivors[operator.rng.index(count)]],
         false => Vec::new(),
     };
