@@ -120,14 +120,15 @@ fn restart_moved(site: &Site) {
         .for_each(|(_, host)| _ = site.stop(host));
 }
 
-/// Starts the nodes that were stopped before their removal had completed, if the others cannot serve without them.
+/// Starts the nodes that were stopped before their removal had completed, if the others cannot serve without them. A
+/// rebuild of `quorum` needs every listed node.
 fn restart_removed(site: &Site) {
     let members = site.members();
     let listed = rosters(site, members.values().copied());
     let is_listed =
         |host| listed.iter().any(|it| !members.contains_key(&it.0) && it.1 == site.address(host));
     for host in site.hosts(|it| !it.is_enabled && !it.is_lost && !it.right_line.is_empty()) {
-        if is_listed(host) && !health::serves(site) {
+        if is_listed(host) && (site.program == Program::Quorum || !health::serves(site)) {
             site.start(host, &site.host(host, |it| it.right_line.clone()));
         }
     }
@@ -224,6 +225,22 @@ pub(crate) fn check_confined(site: &Site) -> Result<(), Failure> {
     check_announced(site, &rosters(site, site.members().into_values().filter(is_right)))
 }
 
+/// Starts and lists the removed nodes that `refusal` names, because they still hold data.
+fn relist_holders(site: &Site, refusal: &str) {
+    let members = site.members();
+    let named = Vec::from_iter(refusal.split(|it: char| !it.is_alphanumeric()));
+    for host in site.hosts(|it| !it.is_lost) {
+        let line = site.host(host, |it| it.right_line.clone());
+        let id = option(&line, "--id").and_then(|it| it.parse::<Id>().ok());
+        if let Some(id) =
+            id.filter(|id| !members.contains_key(id) && named.contains(&&*format!("n{id}")))
+        {
+            site.start(host, &line);
+            site.run(0, &format!("members add {id}={}", site.address(host)));
+        }
+    }
+}
+
 /// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
 fn repair_members(site: &Site) -> Result<(), Failure> {
     let (members, wanted) = (site.members(), site.wanted_roster());
@@ -239,7 +256,10 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
         run(format!("add {id}={address}"));
     }
     if site.program == Program::Quorum {
-        site.run(0, &format!("layout {}", site.member_ids()));
+        let changed = site.run(0, &format!("layout {}", site.member_ids()));
+        if changed.output.contains("add them to the list") {
+            relist_holders(site, &changed.output);
+        }
     }
     // The nodes log a warning that names a voter without an address.
     let voters = site.state().unlisted_voters.clone();
