@@ -34,6 +34,8 @@ pub(crate) struct Operator {
     pub(crate) has_erred: bool,
     /// Whether the procedure is about to end, so that the mistake happens at its next occasion.
     pub(crate) is_hurried: bool,
+    /// Whether the operator continues as soon as a step has ended, like a script.
+    pub(crate) is_hasty: bool,
     /// Whether the procedure may need a node that its [situation](crate::situation) has made unavailable.
     pub(crate) may_stall: bool,
     /// Whether only this operator's commands can interrupt the service.
@@ -48,6 +50,7 @@ impl Operator {
             mistake,
             has_erred: false,
             is_hurried: false,
+            is_hasty: false,
             may_stall: false,
             watches_service: false,
         }
@@ -269,12 +272,14 @@ impl Operator {
             return Ok(());
         }
         let deadline = self.site.world.elapsed() + READY_TIMEOUT;
+        let mut pause = if self.is_hasty { SECOND / 200 } else { GLANCE };
         while !self.site.is_ready(host) {
             let is_refused = self.has_erred && self.site.host(host, |it| it.refusal.is_some());
             if is_refused || self.site.world.elapsed() > deadline {
                 return Err(format!("the node on db-{host} does not become ready"));
             }
-            sleep(GLANCE);
+            sleep(pause);
+            pause = GLANCE.min(pause * 5 / 4);
         }
         Ok(())
     }

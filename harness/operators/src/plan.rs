@@ -58,7 +58,7 @@ impl Plan {
         Self { bug, ..self }
     }
 
-    /// Returns the plans that lack one step, or its faults, situation or mistake.
+    /// Returns the plans that lack one step, or its faults, situation, haste or mistake.
     pub(crate) fn simpler(&self) -> Vec<Self> {
         let mut plans = Vec::new();
         for (index, &step) in self.steps.iter().enumerate() {
@@ -66,6 +66,7 @@ impl Plan {
                 None,
                 Some(Step { has_faults: false, ..step }),
                 Some(Step { situation: None, ..step }),
+                Some(Step { is_hasty: false, ..step }),
                 Some(Step { mistake: None, ..step }),
             ];
             for variant in variants.into_iter().filter(|variant| *variant != Some(step)) {
@@ -85,7 +86,8 @@ impl fmt::Display for Plan {
         let describe = |step: &Step| {
             let mistake = step.mistake.map(|it| format!("+{it:?}")).unwrap_or_default();
             let situation = step.situation.map(|it| format!("/{it:?}")).unwrap_or_default();
-            format!("{:?}{mistake}{situation}", step.procedure)
+            let haste = if step.is_hasty { " in haste" } else { "" };
+            format!("{:?}{mistake}{situation}{haste}", step.procedure)
         };
         f.write_str(&Vec::from_iter(self.steps.iter().map(describe)).join(", "))?;
         self.rarity.iter().try_for_each(|it| write!(f, " with {it:?}"))

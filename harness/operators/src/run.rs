@@ -86,10 +86,14 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     }
     let mut clients = Clients::new(site);
     clients.start();
-    procedures::found(&mut Operator::new(site, rng, None)).map_err(stalled)?;
+    let mut founder = Operator::new(site, rng, None);
+    founder.is_hasty = plan.steps.first().is_some_and(|it| it.is_hasty);
+    procedures::found(&mut founder).map_err(stalled)?;
     for step in &plan.steps {
         for step in [*step].into_iter().chain(step.second_chance()) {
-            keep_copies(site);
+            if !step.is_hasty {
+                keep_copies(site);
+            }
             let has_erred = perform(site, &step, &mut clients)?;
             evidence(site)?;
             if has_erred {
@@ -128,6 +132,7 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool,
     let bystander = step.situation.map(|it| Bystander::new(site, it, rng.fork(3)));
     let bystander = bystander.transpose().map_err(stalled)?;
     let mut operator = Operator::new(site, rng.fork(0), step.mistake);
+    operator.is_hasty = step.is_hasty;
     let (struck, own) = (Arc::clone(site), rng.fork(1));
     let nemesis = step.has_faults.then(|| spawn(move || faults::strike(&struck, own)));
     let mut second = Operator::new(site, rng.fork(2), None);

@@ -109,6 +109,9 @@ pub(crate) struct Step {
     pub(crate) has_faults: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) situation: Option<Situation>,
+    /// Whether a script performs the procedure, without a pause before it or between its steps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_hasty: bool,
     /// The source of all other choices in this step, so that they survive the removal of other steps.
     pub(crate) seed: u64,
 }
@@ -131,7 +134,10 @@ impl Step {
         let has_faults = rng.below(3) == 0 && !needs_contact;
         let situation = rng.pick(Situation::all(program, procedure, mistake)).copied();
         let situation = situation.filter(|_| rng.below(3) == 0);
-        Self { procedure, mistake, has_faults, situation, seed: rng.next() }
+        let seed = rng.next();
+        // A copy of a directory must age before a peer can recognise it.
+        let is_hasty = seed.is_multiple_of(4) && mistake != Some(WrongDirectory);
+        Self { procedure, mistake, has_faults, situation, is_hasty, seed }
     }
 
     /// Returns the step that follows if this one has ended without its mistake.

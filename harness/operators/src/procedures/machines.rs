@@ -112,7 +112,10 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
             site.state().members.insert(*id, *host);
         }
     }
-    sleep(ALERT);
+    let has_failed_machine = lost.iter().any(|it| site.host(it.1, |it| it.line.is_empty()));
+    if has_failed_machine || !operator.is_hasty {
+        sleep(ALERT);
+    }
     start_with_short_list(operator, &lost);
     for &(id, host) in &lost {
         if site.host(host, |it| it.line.is_empty()) {

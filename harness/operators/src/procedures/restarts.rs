@@ -21,7 +21,8 @@ pub(crate) fn found(operator: &mut Operator) -> Result<(), Stalled> {
     site.state().founder = founder;
     for &(id, host) in &members {
         operator.start(host, &site.listing_line(id));
-        sleep(operator.rng.span(SECOND / 1000..=SECOND / 2));
+        let pause_max = if operator.is_hasty { SECOND / 50 } else { SECOND / 2 };
+        sleep(operator.rng.span(SECOND / 1000..=pause_max));
     }
     if founder.is_some() {
         operator.command(0, &format!("members voters {}", site.member_ids()))?;
