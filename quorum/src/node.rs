@@ -179,6 +179,10 @@ impl Node for Replica {
         Standing { role: Role::Replica, epoch: Epoch::ZERO, leader: None }
     }
 
+    fn is_founding(&self) -> bool {
+        self.parts.rebuilder.may_be_new()
+    }
+
     fn problem(&self) -> Option<String> {
         let conflict = self.parts.layout.layout_conflict(&self.common);
         conflict

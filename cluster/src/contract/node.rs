@@ -138,6 +138,14 @@ pub trait Node: Sized + Send + 'static {
         false
     }
 
+    /// Returns `true` while a node of a leaderless protocol may yet found a cluster with its members. The default is
+    /// `false`.
+    ///
+    /// A server lists no further node during this time, because that node would pass for a founder.
+    fn is_founding(&self) -> bool {
+        false
+    }
+
     /// Returns the nodes that found a cluster among themselves, without consulting the other members. The default is `None`.
     ///
     /// Before a server boots one of them in an empty directory, it asks the other members for the gauge [`LAST_INDEX`].

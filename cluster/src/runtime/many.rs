@@ -302,6 +302,10 @@ impl<N: Node> Node for Many<N> {
         !self.slots.is_empty() && self.slots.iter().all(|slot| slot.node.has_stored_voters())
     }
 
+    fn is_founding(&self) -> bool {
+        self.slots.iter().any(|slot| slot.node.is_founding())
+    }
+
     fn message_max(config: &Self::Config) -> usize {
         let largest = config.groups.values().map(N::message_max).max().unwrap_or(0);
         largest.max(config.bundle_max())

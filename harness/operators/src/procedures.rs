@@ -12,7 +12,7 @@ mod routine;
 
 pub(crate) use self::former::switch_on;
 pub(crate) use self::machines::{ALERT, add_spare, lose, renew};
-pub(crate) use self::restarts::found;
+pub(crate) use self::restarts::{found, found_and_add};
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled};
 use crate::plan::{Mistake, Procedure};

@@ -88,7 +88,9 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     clients.start();
     let mut founder = Operator::new(site, rng, None);
     founder.is_hasty = plan.steps.first().is_some_and(|it| it.is_hasty);
-    procedures::found(&mut founder).map_err(stalled)?;
+    let is_overtaken = founder.is_hasty && plan.rarity.is_none() && founder.rng.below(3) == 0;
+    let found = if is_overtaken { procedures::found_and_add } else { procedures::found };
+    found(&mut founder).map_err(stalled)?;
     for step in &plan.steps {
         for step in [*step].into_iter().chain(step.second_chance()) {
             if !step.is_hasty {

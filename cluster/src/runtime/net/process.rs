@@ -219,7 +219,12 @@ impl Watch {
 
     /// Returns the node's report, or `None` while the node is booting.
     fn report(&self) -> Option<NodeReport> {
-        let down = NodeReport { state: NodeState::Down, gauges: Vec::new(), problem: None };
+        let down = NodeReport {
+            state: NodeState::Down,
+            gauges: Vec::new(),
+            problem: None,
+            is_founding: false,
+        };
         if self.stalls.any_stalled() {
             return Some(down);
         }

@@ -118,6 +118,7 @@ pub(crate) struct NodeReport {
     /// Empty unless the node is up.
     pub(crate) gauges: Vec<(&'static str, u64)>,
     pub(crate) problem: Option<String>,
+    pub(crate) is_founding: bool,
 }
 
 #[cfg(feature = "process")]

@@ -3,8 +3,9 @@
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
-use super::machines::{move_member, pick_member};
+use super::machines::{change_layout, move_member, new_member, pick_member};
 use crate::clients::{self, Clients, TTL};
+use crate::faults::short_or_long;
 use crate::operator::{EARLIER_CLUSTER, Operator, Stalled};
 use crate::plan::Rarity;
 use crate::program::Program;
@@ -28,6 +29,22 @@ pub(crate) fn found(operator: &mut Operator) -> Result<(), Stalled> {
         operator.command(0, &format!("members voters {}", site.member_ids()))?;
     }
     members.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
+}
+
+/// Like [`found`], but a further node starts with `--join` among the founders.
+pub(crate) fn found_and_add(operator: &mut Operator) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    let mut lines =
+        Vec::from_iter(site.members().into_iter().map(|(id, host)| (host, site.listing_line(id))));
+    let (id, host) = new_member(operator);
+    lines.push((host, site.joining_line(id, host)));
+    operator.rng.shuffle(&mut lines);
+    for (host, line) in &lines {
+        operator.start(*host, line);
+        sleep(short_or_long(&mut operator.rng) / 4);
+    }
+    lines.iter().try_for_each(|it| operator.await_ready(it.0))?;
+    change_layout(operator)
 }
 
 /// Starts the nodes of a restored cluster with `--join` too, as `docs/kubernetes.yaml` does.

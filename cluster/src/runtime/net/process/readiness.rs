@@ -47,7 +47,8 @@ mod tests {
         ] {
             let standing = crate::Standing { role, epoch: crate::Epoch::ZERO, leader: None };
             let (state, ids) = (NodeState::Up(standing), [1, 2, 3].map(NodeId::new));
-            let report = NodeReport { state, gauges: vec![gauge], problem: None };
+            let report =
+                NodeReport { state, gauges: vec![gauge], problem: None, is_founding: false };
             assert_eq!(is_ready(ids[2], &report, &ids[..peers], 3), expected, "{gauge:?}");
         }
     }

@@ -20,8 +20,8 @@ use crate::net::roster::file::RosterFile;
 use crate::net::roster::keeper::{Keeper, LinkState};
 use crate::net::transport::reactor::LoopWaker;
 use crate::runtime::spawn_thread;
-use crate::runtime::threads::mailbox::{Control, News};
-use crate::{NodeState, Role, Settings, Standing};
+use crate::runtime::threads::mailbox::{Control, News, NodeReport};
+use crate::{Role, Settings};
 
 /// The delay before a failed write of the roster is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -80,9 +80,10 @@ impl RosterKeeper {
             is_outdated: it.is_outdated(),
         }));
         let next = self.keeper.propose(change, &links)?;
-        let standing = self.server.question(Control::State).and_then(NodeState::standing);
+        let report = self.server.question(Control::Report);
+        let standing = report.as_ref().and_then(|it| it.state.standing());
         if next != *self.keeper.stored() {
-            self.check_protocol(change, &next, standing)?;
+            self.check_protocol(change, &next, report.as_ref())?;
             self.adopt(next).map_err(ChangeReply::Pending)?;
         }
         Ok(self.keeper.confirm(change.node(), standing.and_then(|it| it.leader)))
@@ -93,7 +94,7 @@ impl RosterKeeper {
         &self,
         change: &RosterChange,
         next: &Roster,
-        standing: Option<Standing>,
+        report: Option<&NodeReport>,
     ) -> Result<(), ChangeReply> {
         let invalid = |error: crate::InvalidConfig| ChangeReply::Rejected(error.to_string());
         let members = next.members(None).map_err(invalid)?;
@@ -102,14 +103,24 @@ impl RosterKeeper {
             return Err(ChangeReply::Rejected(why.to_owned()));
         }
         self.protocol.validate_changed(&members).map_err(invalid)?;
-        // Until such a cluster is founded, its list of nodes may determine the initial voters.
-        let needs_founding = self.settings.compared(true).ne(self.settings.compared(false));
-        let is_founded = standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica);
         // A voter that was forgotten by mistake may be needed to elect a leader.
-        let is_undo = self.keeper.stored().is_forgotten(change.node());
-        match matches!(change, RosterChange::Move(..)) || is_undo || !needs_founding || is_founded {
-            true => Ok(()),
-            false => Err(ChangeReply::NotYet(format!("{} knows no leader", self.server.here))),
+        if matches!(change, RosterChange::Move(..))
+            || self.keeper.stored().is_forgotten(change.node())
+        {
+            return Ok(());
+        }
+        // Until a cluster is founded, its list of nodes may determine the initial voters or the first layout.
+        let needs_founding = self.settings.compared(true).ne(self.settings.compared(false));
+        let standing = report.and_then(|it| it.state.standing());
+        let is_led = standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica);
+        let is_new = self.keeper.stored().get(change.node()).is_none();
+        let here = self.server.here;
+        if needs_founding && !is_led {
+            Err(ChangeReply::NotYet(format!("{here} knows no leader")))
+        } else if is_new && report.is_none_or(|it| it.is_founding) {
+            Err(ChangeReply::NotYet(format!("{here} is starting, or waits for the other founders")))
+        } else {
+            Ok(())
         }
     }
 

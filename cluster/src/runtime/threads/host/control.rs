@@ -26,6 +26,7 @@ impl<N: Node> Host<N> {
                     .map(N::gauges)
                     .unwrap_or_default(),
                 problem: self.node.as_ref().and_then(N::problem),
+                is_founding: self.node.as_ref().is_some_and(N::is_founding),
             }),
             #[cfg(feature = "net")]
             Control::Refuse(refusal) => {
