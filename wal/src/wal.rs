@@ -321,6 +321,11 @@ impl<F: Files> Wal<F> {
         self.head.as_deref()
     }
 
+    /// Returns the random id that the log received when it was created. A copy of the log has the same id.
+    pub fn id(&self) -> u64 {
+        self.active.header.log
+    }
+
     /// Returns the number of segments.
     pub fn segments(&self) -> usize {
         self.older.len() + 1

@@ -13,6 +13,9 @@ use crate::PersistCount;
 
 pub use files::{WatchedFile, restrict_to_owner};
 #[cfg(feature = "journal")]
+#[doc(hidden)]
+pub use high_water::expect_new_journal;
+#[cfg(feature = "journal")]
 pub use journal::{Journal, RECORD_MAX, journals_in};
 
 /// The node metadata file in a server's data directory, which identifies the node.

@@ -246,6 +246,8 @@ impl Operator {
                 site.machine(other).copy(DATA).map(|it| ("a directory of another machine", it)),
             );
         }
+        let mixed = self.rng.pick(&choices).and_then(|it| with_journal_of(&site, host, &it.1));
+        choices.extend(mixed.map(|it| ("a copy with another journal", it)));
         // Only the first choice can be of an earlier cluster, and few runs have one.
         let is_rare = choices[0].0 == EARLIER_CLUSTER && self.coin();
         let (name, tree) =
@@ -283,6 +285,18 @@ impl Operator {
         }
         Ok(())
     }
+}
+
+/// Returns the directory on `host` with the journal of the directory `other`, if both have one.
+fn with_journal_of(site: &Site, host: HostId, other: &Tree) -> Option<Tree> {
+    let (Tree::Directory(mut own), Tree::Directory(other)) =
+        (site.machine(host).copy(DATA)?, other)
+    else {
+        return None;
+    };
+    let name = std::ffi::OsStr::new("journal");
+    own.get_mut(name)?.clone_from(other.get(name)?);
+    Some(Tree::Directory(own))
 }
 
 /// Returns `true` if the arguments `line` name another node. Only a peer can detect a wrong directory.

@@ -135,6 +135,7 @@ pub fn skip<S: StateMachine>(
     records.into_iter().try_for_each(|record| journal.append(record))?;
     Box::new(journal).close()?;
     drop(old);
+    cluster::store::expect_new_journal(&path).map_err(moving(&path))?;
     fs::rename(&path, &backup).map_err(moving(&backup))?;
     resume(&path, index)?;
     Ok(Skipped { backup, is_in_snapshot })

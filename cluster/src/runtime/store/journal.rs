@@ -84,18 +84,23 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         Self::open_at(path.as_ref(), Self::options(), &[], &mut none)
     }
 
-    /// Like [`Journal::open`], but for a server. Uses smaller segments, refuses a log that has lost its end, and also
-    /// watches the node metadata files in the data directory that contains `path`.
+    /// Like [`Journal::open`], but for a server. Uses smaller segments, refuses a log that has lost its end or was
+    /// replaced, and also watches the node metadata files in the data directory that contains `path`.
     #[cfg(feature = "net")]
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
         let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
         let segment = platform::limit("journal segment", SERVERS_SEGMENT, 16 << 10..=128 << 10);
         let spares = platform::limit("journal spares", SERVERS_SPARES, 0..=3);
         let options = Self::options().segment_bytes(segment as u64).spares_max(spares);
+        if !Wal::is_begun(path) && !platform::fs::exists(&path.join(wal::LOCK_FILE)) {
+            // The server treats a directory without a journal as a new disk. A journal without segments is damaged.
+            super::expect_new_journal(path).map_err(|error| OpenError::Failed {
+                because: format!("cannot create {}: {error}{}", path.display(), remedy::of(&error)),
+            })?;
+        }
         let (journal, records) = Self::open_at(path, options, &node_files, &mut none)?;
-        super::high_water::check(path, journal.base)?;
-        // The note may be missing, and an idle node never syncs.
-        journal.watch.iter().for_each(|it| it.high_water().note_now(journal.base));
+        let note = super::high_water::HighWater::open(path, journal.wal.id(), journal.base)?;
+        journal.watch.as_ref().map(|it| it.high_water().set(note));
         Ok((journal, records))
     }
 
@@ -232,7 +237,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
     fn sync_and_forget(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let Self { wal, needed, watch, .. } = self;
         let durable = wal.sync()?;
-        watch.iter().for_each(|it| it.high_water().raise(durable));
+        watch.iter().filter_map(|it| it.high_water().get()).for_each(|it| it.raise(durable));
         match (needed.take(), watch) {
             (Some(needed), Some(watch)) => {
                 watch.change_segments(|| (wal.compact(needed), wal.needed_segments()))??;
@@ -282,7 +287,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Store<R> for Journal<R, F> {
         let Self { wal, watch, .. } = *self;
         let last = wal.last();
         wal.close().map_err(|error| StoreError::Failed { because: remedy::advised(&error) })?;
-        watch.iter().for_each(|it| it.high_water().note_now(last));
+        watch.iter().filter_map(|it| it.high_water().get()).for_each(|it| it.note_now(last));
         Ok(())
     }
 }
@@ -388,20 +393,34 @@ mod tests {
 
     #[cfg(feature = "net")]
     #[test]
-    fn server_notes_the_end_of_a_journal_without_a_note() {
+    fn server_refuses_an_old_or_a_foreign_journal() {
         let directory = tempfile::tempdir().expect("a directory");
         for name in [super::super::NODE_FILE, super::super::NODE_LOCK] {
             std::fs::write(directory.path().join(name), "").expect("a file");
         }
         let path = directory.path().join("journal");
-        let open = || Journal::<String>::open_for_server(&path);
-        let (mut journal, _) = open().expect("a new journal opens");
-        journal.append("one".to_owned()).expect("append succeeds");
-        Box::new(journal).close().expect("the disk has no faults");
-        std::fs::remove_file(path.join(wal::LOCK_FILE)).expect("the lock file exists");
+        let (open, segment) =
+            (|| Journal::<String>::open_for_server(&path), path.join(wal::segment_name(1)));
+        let write = || {
+            let (mut journal, _) = open().expect("the journal opens");
+            journal.append("one".to_owned()).expect("append succeeds");
+            Box::new(journal).close().expect("the disk has no faults");
+            std::fs::read(&segment).expect("the segment exists")
+        };
+        let foreign = [write(), write(), write()];
+        std::fs::remove_dir_all(&path).expect("the journal exists");
+        let [old, current] = [write(), write()];
+        // An earlier release has left no note.
+        std::fs::remove_file(directory.path().join("journal.end")).expect("the note exists");
         drop(open().expect("the journal is intact"));
-        std::fs::remove_file(path.join(wal::segment_name(1))).expect("the segment exists");
-        assert!(matches!(open(), Err(OpenError::Corrupt { .. })));
+        for (bytes, expected) in [(&old, "expected at least r2"), (&foreign[2], "another journal")]
+        {
+            std::fs::write(&segment, bytes).expect("it is written");
+            let error = open().err().expect("a refusal").to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        std::fs::write(&segment, current).expect("it is written");
+        assert_eq!(open().expect("the right journal is back").1.len(), 2);
     }
 
     /// Writes three batches to a single page, ends the journal with `end`, erases the page and reopens the journal.

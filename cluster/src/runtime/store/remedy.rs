@@ -16,6 +16,9 @@ pub(crate) fn of(error: &io::Error) -> &'static str {
             "; enlarge the disk, and delete no data files"
         }
         ErrorKind::InvalidData => REPLACE,
+        ErrorKind::PermissionDenied => {
+            "; the node's user must own the directory and all files in it"
+        }
         _ if cfg!(unix) && error.raw_os_error() == Some(EIO) => {
             "; check the disk before you start the node again"
         }

@@ -33,7 +33,7 @@ struct Shared {
     permanent: Vec<WatchedFile>,
     segments: Mutex<BTreeMap<u64, WatchedFile>>,
     failure: OnceLock<String>,
-    high_water: HighWater,
+    high_water: OnceLock<HighWater>,
 }
 
 impl Watch {
@@ -41,17 +41,12 @@ impl Watch {
     pub(super) fn start(directory: &Path, others: &[PathBuf]) -> io::Result<Self> {
         let own = [directory.to_owned(), directory.join(wal::LOCK_FILE)];
         let permanent = own.iter().chain(others).map(WatchedFile::new).collect::<Result<_, _>>()?;
-        let (segments, failure) = Default::default();
-        let shared = Arc::new(Shared {
-            permanent,
-            segments,
-            failure,
-            high_water: HighWater::open(directory)?,
-        });
+        let (segments, failure, high_water) = Default::default();
+        let shared = Arc::new(Shared { permanent, segments, failure, high_water });
         let ((stop, stopped), watched) = (crossbeam_channel::bounded(1), Arc::clone(&shared));
         let watch = move || {
             while platform::sync::receive(&stopped, INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                watched.high_water.note();
+                watched.high_water.get().into_iter().for_each(HighWater::note);
                 if let Err(error) = watched.check() {
                     watched.failure.get_or_init(|| error.to_string());
                     return;
@@ -67,7 +62,8 @@ impl Watch {
         self.shared.failure.get()
     }
 
-    pub(super) fn high_water(&self) -> &HighWater {
+    /// Returns the cell for the note of the journal's end, which only a server fills.
+    pub(super) fn high_water(&self) -> &OnceLock<HighWater> {
         &self.shared.high_water
     }
 

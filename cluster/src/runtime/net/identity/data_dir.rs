@@ -1,7 +1,7 @@
 //! A node's data directory, with its lock and its node metadata file.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
 use platform::fs::{self, File, Mode};
@@ -147,6 +147,30 @@ pub(crate) fn check_not_journal(directory: &Path) -> Result<(), DataDirError> {
     let (path, found) = (directory.to_owned(), "a node's journal".to_owned());
     let expected = "a data directory: check the directory, and use its parent".to_owned();
     Err(DataDirError::Foreign { path, found, expected })
+}
+
+/// Checks that `directory` is not an unused part of the data directory of `owner`, such as its storage.
+pub(crate) fn check_not_nested(
+    directory: &Path,
+    (cluster, node, pattern): Owner<'_>,
+) -> Result<(), DataDirError> {
+    let own = NodeMetadata::new(&cluster.to_string(), node, pattern);
+    let is_own =
+        |path: &&Path| matches!(NodeMetadata::read(path), Ok(Some(it)) if own.may_follow(&it));
+    // The path may leave a directory again, as in `../n1`.
+    let is_plain = directory.components().all(|it| it != Component::ParentDir);
+    let outer = directory.ancestors().skip(1).find(is_own);
+    let Some(outer) = outer.filter(|_| is_plain && !fs::exists(&directory.join(FILE))) else {
+        return Ok(());
+    };
+    Err(DataDirError::Foreign {
+        path: directory.to_owned(),
+        found: format!("the data directory of {node}"),
+        expected: format!(
+            "that directory itself: correct the options, and use `{}`",
+            fs::parent(&outer.join(FILE)).display()
+        ),
+    })
 }
 
 /// Checks that `directory` does not belong to another protocol than `pattern`.
@@ -394,6 +418,21 @@ mod tests {
         }
         assert!(!own(directory.path()).expect("its own").1, "the node has not run before");
         assert!(next_incarnation(directory.path(), "others", 1, "raft").is_err());
+    }
+
+    #[test]
+    fn only_another_node_may_start_inside_a_data_directory() {
+        let (directory, orders) = (tempfile::tempdir().expect("a directory"), cluster("orders"));
+        own(directory.path()).expect("its own");
+        for (path, node, is_accepted) in
+            [("", 1, true), ("table/n1", 1, false), ("../new", 1, true), ("n2", 2, true)]
+        {
+            let checked = check_not_nested(
+                &directory.path().join(path),
+                (&orders, NodeId::new(node), "raft"),
+            );
+            assert_eq!(checked.is_ok(), is_accepted, "{path}: {checked:?}");
+        }
     }
 
     /// Earlier releases did not record the protocol in the metadata file.

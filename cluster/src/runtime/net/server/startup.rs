@@ -146,6 +146,8 @@ impl Setup {
             .filter(|_| self.journal.is_some())
             .map(data_dir::check_not_journal)
             .transpose()?;
+        let owner = (&self.cluster, self.here, protocol.pattern());
+        self.directory.as_deref().map(|it| data_dir::check_not_nested(it, owner)).transpose()?;
         self.directory.as_deref().map(lineage::check_finished).transpose()?;
         self.directory.as_deref().map(skips::check_finished).transpose()?;
         self.directory.as_deref().map(Founding::check_not_refused).transpose()?;
@@ -160,7 +162,6 @@ impl Setup {
         // Lock the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
         // already running there.
         let directory = self.directory.as_deref();
-        let owner = (&self.cluster, self.here, protocol.pattern());
         let data_dir = directory.map(DataDir::enter).transpose()?;
         let is_joining = joining.is_some();
         if let Some(mut cluster) = joining {
