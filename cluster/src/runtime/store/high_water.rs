@@ -41,6 +41,7 @@ impl HighWater {
             let problem = format!("{problem}: put the right journal back{}", remedy::REPLACE);
             return Err(OpenError::Corrupt { place, problem });
         }
+        fs::restrict_to_owner(&path);
         let file = File::open(&path, fs::Mode::Create).map_err(|error| OpenError::Failed {
             because: format!("cannot open {}: {error}{}", path.display(), remedy::of(&error)),
         })?;
