@@ -180,7 +180,7 @@ impl Node for Replica {
     }
 
     fn is_founding(&self) -> bool {
-        self.parts.rebuilder.may_be_new()
+        !self.common.is_recorded
     }
 
     fn problem(&self) -> Option<String> {

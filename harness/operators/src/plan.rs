@@ -15,7 +15,7 @@ use crate::program::Program;
 /// A configuration that survives only some plans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Rarity {
-    /// `quorum` has W = 1, so no disk may be lost.
+    /// `quorum` has W = 1, so no disk may be lost. One empty node founds a store if a fault hides the others from it.
     SingleCopy,
     /// `raft` has one initial voter. If that node starts empty, no fault may hide the other nodes from it.
     SoleFounder,
@@ -45,7 +45,9 @@ impl Plan {
         let steps =
             Vec::from_iter(cards.into_iter().map(|card| Step::draw(program, card, &mut rng)));
         let rarity = match program {
-            Program::Quorum if steps.iter().all(Step::keeps_disks) => Some(Rarity::SingleCopy),
+            Program::Quorum if steps.iter().all(Step::suits_single_copy) => {
+                Some(Rarity::SingleCopy)
+            }
             Program::Raft if steps.iter().all(Step::is_undisturbed) => Some(Rarity::SoleFounder),
             _ => None,
         };

@@ -176,6 +176,7 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
     }
     // An empty node needs enough of the current members in each `--datacentre`.
     let is_outdated = advises("correct the options") && advises("the nodes of")
+        || advises("check the addresses to join") && !line.contains("--nodes")
         || advises("in place of its list") && !site.is_common_list(&line);
     let line = if must_empty || is_outdated || line.is_empty() {
         site.joining_line(id, host)

@@ -156,8 +156,9 @@ impl Step {
         !self.has_faults && !self.situation.is_some_and(Situation::is_degraded)
     }
 
-    pub(super) fn keeps_disks(&self) -> bool {
-        keeps_disks(self.procedure, self.mistake)
+    pub(super) fn suits_single_copy(&self) -> bool {
+        let adds = [Procedure::Add, Procedure::Swap, Procedure::Relist].contains(&self.procedure);
+        keeps_disks(self.procedure, self.mistake) && !(adds && self.has_faults)
     }
 }
 
