@@ -12,6 +12,8 @@ mod watch;
 use crate::PersistCount;
 
 pub use files::{WatchedFile, restrict_to_owner};
+#[cfg(feature = "net")]
+pub(crate) use high_water::check_not_emptied;
 #[cfg(feature = "journal")]
 #[doc(hidden)]
 pub use high_water::expect_new_journal;

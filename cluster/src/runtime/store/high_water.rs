@@ -1,7 +1,7 @@
 //! Detects that a server's journal has lost its end, or has been replaced by an old copy or by another journal.
 //!
 //! Such a journal looks intact by itself. The server therefore notes the id of the log and its last durable record in the
-//! file `journal.end`, beside the journal. The file is one line, with the id in hexadecimal. It may lag by half a second.
+//! file `high-water`, beside its directory `journal`. The file is one line, with the id in hexadecimal. It may lag by half a second.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use platform::fs::{self, File};
 use wal::Sequence;
+
+use super::{OpenError, remedy};
+
+/// The name must not begin with `journal`, or a pattern that copies the journal would also copy its note.
+const FILE: &str = "high-water";
+/// The length of a note, in bytes.
+const LENGTH: u64 = 16 + 1 + 20 + 1;
 
 pub(super) struct HighWater {
     file: File,
@@ -18,29 +25,11 @@ pub(super) struct HighWater {
 }
 
 impl HighWater {
-    /// Checks the journal in `directory`, which has the id `log` and ends at `last`, against its note. Then updates the
-    /// note, because it may be missing and an idle node never syncs.
+    /// Opens the note of the journal in `directory`, which has the id `log` and ends at `last`. Updates the note at once,
+    /// because it may be missing and an idle node never syncs.
     #[cfg(feature = "net")]
-    pub(super) fn open(
-        directory: &Path,
-        log: u64,
-        last: Sequence,
-    ) -> Result<Self, super::OpenError> {
-        use super::{OpenError, remedy};
-
-        let path = note_of(directory);
-        let problem = match read(&path) {
-            Some((id, _)) if id != log => Some("the node has used another journal here".to_owned()),
-            Some((_, end)) if end > last => {
-                Some(format!("the log ends at {last}, expected at least {end}"))
-            }
-            _ => None,
-        };
-        if let Some(problem) = problem {
-            let place = directory.display().to_string();
-            let problem = format!("{problem}: put the right journal back{}", remedy::REPLACE);
-            return Err(OpenError::Corrupt { place, problem });
-        }
+    pub(super) fn open(directory: &Path, log: u64, last: Sequence) -> Result<Self, OpenError> {
+        let path = directory.with_file_name(FILE);
         fs::restrict_to_owner(&path);
         let file = File::open(&path, fs::Mode::Create).map_err(|error| OpenError::Failed {
             because: format!("cannot open {}: {error}{}", path.display(), remedy::of(&error)),
@@ -68,6 +57,37 @@ impl HighWater {
     }
 }
 
+/// Checks the journal in `directory`, which has the id `log` and ends at `last`, against its note, if it has one.
+pub(super) fn check(directory: &Path, log: u64, last: Sequence) -> Result<(), OpenError> {
+    Err(match read(directory) {
+        Some((id, _)) if id != log => refusal(directory, "the node has used another journal here"),
+        Some((_, end)) if end > last => {
+            refusal(directory, &format!("the log ends at {last}, expected at least {end}"))
+        }
+        _ => return Ok(()),
+    })
+}
+
+/// Checks that `directory` has a log if it exists and has a note. An unmounted volume leaves such a directory or link.
+#[cfg(feature = "net")]
+pub(crate) fn check_not_emptied(directory: &Path) -> Result<(), OpenError> {
+    let mut entries = fs::list(fs::parent(directory)).into_iter().flatten();
+    let exists = entries.any(|(name, _)| directory.ends_with(name));
+    match exists && read(directory).is_some() && !wal::Wal::is_begun(directory) {
+        true => Err(refusal(directory, "the log is missing (is its volume mounted?)")),
+        false => Ok(()),
+    }
+}
+
+fn refusal(directory: &Path, finding: &str) -> OpenError {
+    let problem = format!(
+        "{finding}: put the right journal back{}; as a last resort, delete the file `{FILE}` beside it, which accepts \
+         the loss of writes",
+        remedy::REPLACE
+    );
+    OpenError::Corrupt { place: directory.display().to_string(), problem }
+}
+
 /// Lets a server accept whichever journal it finds in `directory` at its next start. Call this before replacing the
 /// journal of a stopped server.
 ///
@@ -75,21 +95,21 @@ impl HighWater {
 /// Returns any I/O error.
 #[doc(hidden)]
 pub fn expect_new_journal(directory: &Path) -> io::Result<()> {
-    match fs::remove_file(&note_of(directory)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| fs::sync_dir(fs::parent(directory))),
+    match note_of(directory).map(|note| fs::remove_file(&note)) {
+        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Some(Ok(())) => fs::sync_dir(fs::parent(directory)),
+        _ => Ok(()),
     }
 }
 
-fn note_of(directory: &Path) -> PathBuf {
-    directory.with_extension("end")
+/// Returns the path of the note, unless `directory` cannot be a server's journal.
+fn note_of(directory: &Path) -> Option<PathBuf> {
+    directory.ends_with("journal").then(|| directory.with_file_name(FILE))
 }
 
 /// Returns the id of the log and its end, unless the note is missing or damaged.
-#[cfg(feature = "net")]
-fn read(path: &Path) -> Option<(u64, Sequence)> {
-    const LENGTH: u64 = 16 + 1 + 20 + 1;
-    let note = fs::read_to_string(path, LENGTH).ok()?;
+fn read(directory: &Path) -> Option<(u64, Sequence)> {
+    let note = fs::read_to_string(&note_of(directory)?, LENGTH).ok()?;
     let (log, end) = note.trim_end().split_once(' ')?;
     Some((u64::from_str_radix(log, 16).ok()?, Sequence::new(end.parse().ok()?)))
 }

@@ -11,7 +11,7 @@ use crate::runtime::encoding;
 use crate::{NodeId, PersistCount};
 
 use super::watch::Watch;
-use super::{OpenError, Opened, Store, StoreError, remedy, restrict_to_owner};
+use super::{OpenError, Opened, Store, StoreError, high_water, remedy, restrict_to_owner};
 
 /// The first byte of every record; the rest is in [postcard's format](https://postcard.jamesmunns.com).
 const VERSION: u8 = 1;
@@ -78,28 +78,29 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     /// Opens or creates the journal in the directory `path`. Missing directories are created.
     ///
     /// # Errors
-    /// Returns [`OpenError::Corrupt`], with the file and byte offset, if the journal is damaged. Returns
+    /// Returns [`OpenError::Corrupt`], with the file and byte offset, if the journal is damaged. It also returns that error
+    /// if a server has used a later state of the journal, or another journal, at this path. Returns
     /// [`OpenError::Failed`] on an I/O error, or if the journal is already open in this or another process.
     pub fn open(path: impl AsRef<Path>) -> Opened<Self, R> {
         Self::open_at(path.as_ref(), Self::options(), &[], &mut none)
     }
 
-    /// Like [`Journal::open`], but for a server. Uses smaller segments, refuses a log that has lost its end or was
-    /// replaced, and also watches the node metadata files in the data directory that contains `path`.
+    /// Like [`Journal::open`], but for a server. Uses smaller segments, [notes the end of the log](high_water),
+    /// and also watches the node metadata files in the data directory that contains `path`.
     #[cfg(feature = "net")]
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
         let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
         let segment = platform::limit("journal segment", SERVERS_SEGMENT, 16 << 10..=128 << 10);
         let spares = platform::limit("journal spares", SERVERS_SPARES, 0..=3);
         let options = Self::options().segment_bytes(segment as u64).spares_max(spares);
-        if !Wal::is_begun(path) && !platform::fs::exists(&path.join(wal::LOCK_FILE)) {
-            // The server treats a directory without a journal as a new disk. A journal without segments is damaged.
+        if !Wal::is_begun(path) {
+            // The server treats a directory without a journal as a new disk.
             super::expect_new_journal(path).map_err(|error| OpenError::Failed {
                 because: format!("cannot create {}: {error}{}", path.display(), remedy::of(&error)),
             })?;
         }
         let (journal, records) = Self::open_at(path, options, &node_files, &mut none)?;
-        let note = super::high_water::HighWater::open(path, journal.wal.id(), journal.base)?;
+        let note = high_water::HighWater::open(path, journal.wal.id(), journal.base)?;
         journal.watch.as_ref().map(|it| it.high_water().set(note));
         Ok((journal, records))
     }
@@ -142,6 +143,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         let files = Os::open(path).map_err(failed)?;
         let (mut journal, records) =
             Self::recover(files, options, path, mend).map_err(|error| at_path(path, error))?;
+        high_water::check(path, journal.wal.id(), journal.base)?;
         // An earlier release created files that all users could read.
         restrict_to_owner(path);
         let watch = Watch::start(path, also_watched).and_then(|mut watch| {
@@ -411,14 +413,21 @@ mod tests {
         std::fs::remove_dir_all(&path).expect("the journal exists");
         let [old, current] = [write(), write()];
         // An earlier release has left no note.
-        std::fs::remove_file(directory.path().join("journal.end")).expect("the note exists");
+        std::fs::remove_file(directory.path().join("high-water")).expect("the note exists");
         drop(open().expect("the journal is intact"));
         for (bytes, expected) in [(&old, "expected at least r2"), (&foreign[2], "another journal")]
         {
             std::fs::write(&segment, bytes).expect("it is written");
             let error = open().err().expect("a refusal").to_string();
             assert!(error.contains(expected), "{error}");
+            assert!(
+                Journal::<String>::open_existing(&path).is_err(),
+                "a recovery must refuse it too"
+            );
         }
+        high_water::check_not_emptied(&path).expect("there is a log");
+        std::fs::remove_file(&segment).expect("the segment exists");
+        assert!(high_water::check_not_emptied(&path).is_err());
         std::fs::write(&segment, current).expect("it is written");
         assert_eq!(open().expect("the right journal is back").1.len(), 2);
     }

@@ -36,7 +36,7 @@ use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
 use crate::net::transport::context::NetContext;
 use crate::net::transport::tls::Tls;
-use crate::runtime::jitter;
+use crate::runtime::{jitter, store};
 use crate::{InvalidConfig, Members, NodeId, Settings};
 
 /// The settings of a [`Builder`](crate::net::Builder) that do not depend on the type of the node.
@@ -148,6 +148,9 @@ impl Setup {
             .transpose()?;
         let owner = (&self.cluster, self.here, protocol.pattern());
         self.directory.as_deref().map(|it| data_dir::check_not_nested(it, owner)).transpose()?;
+        // This precedes the claim, which would give the directory the identity of a new disk.
+        let checked = self.journal.as_deref().map_or(Ok(()), store::check_not_emptied);
+        checked.map_err(io::Error::other).map_err(StartError::system("cannot open the journal"))?;
         self.directory.as_deref().map(lineage::check_finished).transpose()?;
         self.directory.as_deref().map(skips::check_finished).transpose()?;
         self.directory.as_deref().map(Founding::check_not_refused).transpose()?;
