@@ -1,7 +1,8 @@
 //! Detects that a server's journal has lost its end, or has been replaced by an old copy or by another journal.
 //!
 //! Such a journal looks intact by itself. The server therefore notes the id of the log and its last durable record in the
-//! file `high-water`, beside its directory `journal`. The file is one line, with the id in hexadecimal. It may lag by half a second.
+//! file `high-water`, beside its directory `journal`. The file is one line, with the id in hexadecimal. It may lag
+//! by half a second.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ const FILE: &str = "high-water";
 /// The length of a note, in bytes.
 const LENGTH: u64 = 16 + 1 + 20 + 1;
 
+#[cfg_attr(not(feature = "net"), allow(dead_code, reason = "only servers write the note"))]
 pub(super) struct HighWater {
     file: File,
     log: u64,

@@ -101,7 +101,9 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         }
         let (journal, records) = Self::open_at(path, options, &node_files, &mut none)?;
         let note = high_water::HighWater::open(path, journal.wal.id(), journal.base)?;
-        journal.watch.as_ref().map(|it| it.high_water().set(note));
+        if let Some(watch) = &journal.watch {
+            watch.high_water().get_or_init(|| note);
+        }
         Ok((journal, records))
     }
 
