@@ -12,7 +12,8 @@ use crate::net::address::Address;
 /// Returns the roster `first`, with the configured entries that `replies` support best. Each reply is the address of a
 /// member and that member's roster.
 ///
-/// An entry that a member gives for itself counts most, and then the number of members that give it.
+/// An entry that a member gives for itself counts most, and then the number of members that give it. An id of
+/// `first` counts as mistyped if most members lack it, or if one does and its address is that of a forgotten node.
 pub(crate) fn agreed(first: &Roster, replies: &[(Address, Roster)]) -> Roster {
     let support = |(id, address): &(NodeId, Address)| {
         let mut giving = replies.iter().filter(|it| it.1.address(*id) == Some(address));
@@ -23,7 +24,12 @@ pub(crate) fn agreed(first: &Roster, replies: &[(Address, Roster)]) -> Roster {
         let (is_own, count) = support(entry);
         is_own || 2 * count > replies.len()
     });
-    let mut entries = Vec::from_iter(first.nodes().chain(others));
+    let is_mistyped = |entry @ (id, address): &(NodeId, Address)| {
+        let lacking = replies.iter().filter(|it| it.1.get(*id).is_none()).count();
+        let is_former = first.entries().any(|(_, it)| it.is_forgotten && it.address == *address);
+        !support(entry).0 && (2 * lacking > replies.len() || lacking > 0 && is_former)
+    };
+    let mut entries = Vec::from_iter(first.nodes().filter(|it| !is_mistyped(it)).chain(others));
     entries.sort_by_cached_key(|entry| Reverse(support(entry)));
     entries.into_iter().fold(first.changes(), |roster, (id, address)| {
         let is_taken = roster.nodes().any(|it| it.1 == address);
@@ -66,6 +72,20 @@ mod tests {
         changed.change(NodeId::new(3), at(3), true);
         assert_eq!(agreed(&changed, &[]), changed);
         assert_eq!(agreed(&changed, &[(at(2), old.clone()), (at(3), old)]), changed);
+    }
+
+    #[test]
+    fn id_that_only_the_first_member_lists_needs_a_tie_and_an_unused_address() {
+        for (others, is_former, is_kept) in [(1, false, true), (1, true, false), (2, false, false)]
+        {
+            let (mut right, mut wrong) = (roster(&[(1, 1)]), roster(&[(1, 1), (7, 9)]));
+            for roster in [&mut right, &mut wrong].into_iter().filter(|_| is_former) {
+                roster.change(NodeId::new(9), at(9), true);
+            }
+            let mut replies = vec![(at(1), wrong.clone())];
+            replies.extend((0..others).map(|port| (at(port + 2), right.clone())));
+            assert_eq!(agreed(&wrong, &replies), if is_kept { wrong } else { right });
+        }
     }
 
     #[test]
