@@ -24,7 +24,7 @@ use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
 use crate::net::transport::tls::Tls;
 use crate::runtime::jitter;
-use crate::{InvalidConfig, NoAnswer, NodeId, Port, ReplyTo};
+use crate::{DISK_REPLACED, InvalidConfig, NoAnswer, NodeId, Port, ReplyTo};
 
 /// The default of [`RemoteBuilder::discovery_timeout`].
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -206,8 +206,8 @@ impl<N: NetNode> Remote<N> {
         entries.first().filter(|_| is_disputed).map(|it| it.address.clone())
     }
 
-    /// Fails if `node` would move away from an address at which it responds, while another node does not respond. The id
-    /// is then probably mistyped, and the cluster would lose both nodes.
+    /// Fails if `node` would move away from an address at which it responds, while another node does not respond or
+    /// count. The id is then probably mistyped, and the cluster would lose both nodes.
     fn check_movable(
         &self,
         node: NodeId,
@@ -219,25 +219,36 @@ impl<N: NetNode> Remote<N> {
         if is_listed || !self.responds(node, patience) {
             return Ok(());
         }
-        match self.members().iter().find(|&&other| other != node && !self.responds(other, patience))
-        {
-            Some(other) => Err(RosterError::Rejected(format!(
-                "{node} is running at its listed address, but {other} is not: check the id, or stop {node} first"
-            ))),
-            None => Ok(()),
-        }
+        let is_replaced = |it: &(String, u64)| it.0 == DISK_REPLACED && it.1 > 0;
+        let absent = self.members().iter().filter(|&&other| other != node).find_map(|&other| {
+            match self.probe(other, patience) {
+                Some(gauges) if !gauges.iter().any(is_replaced) => None,
+                Some(_) => Some(format!("{other} has a new disk and does not count yet")),
+                None => Some(format!("{other} is not")),
+            }
+        });
+        absent.map_or(Ok(()), |other| {
+            Err(RosterError::Rejected(format!(
+                "{node} is running at its listed address, but {other}: check the id, or stop {node} first"
+            )))
+        })
     }
 
     fn responds(&self, node: NodeId, patience: Duration) -> bool {
+        self.probe(node, patience).is_some()
+    }
+
+    /// Like [`gauges`](Self::gauges), but waits for a pending connection. The local node responds without gauges.
+    fn probe(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
         let begun = platform::now();
         let is_connecting = || self.table.latest().get(node).is_some_and(|it| it.is_connecting());
         if self.local.as_ref().is_some_and(|it| it.id == node) {
-            return true;
+            return Some(Vec::new());
         }
         while is_connecting() && platform::since(begun) < patience {
             platform::thread::sleep(Duration::from_millis(1));
         }
-        self.gauges(node, patience).is_some()
+        self.gauges(node, patience)
     }
 
     /// Fails if the new `address` of `node` leads to another cluster than `members`, or is an alias for another member.
