@@ -427,9 +427,9 @@ mod tests {
                 "a recovery must refuse it too"
             );
         }
-        high_water::check_not_emptied(&path).expect("there is a log");
+        super::high_water::check_not_emptied(&path).expect("there is a log");
         std::fs::remove_file(&segment).expect("the segment exists");
-        assert!(high_water::check_not_emptied(&path).is_err());
+        assert!(super::high_water::check_not_emptied(&path).is_err());
         std::fs::write(&segment, current).expect("it is written");
         assert_eq!(open().expect("the right journal is back").1.len(), 2);
     }
