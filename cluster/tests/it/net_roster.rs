@@ -96,6 +96,21 @@ fn first_call_of_a_client_with_an_outdated_address_reaches_the_node() {
 }
 
 #[test]
+fn client_keeps_the_address_of_a_seed_that_another_node_has_mistyped() {
+    let hosts = Hosts::new();
+    let _servers = [(1, 2), (2, 1)].map(|(id, peer)| {
+        let builder = hosts.builder(id, id).node(n(id), hosts.address(id));
+        builder.node(n(peer), hosts.address(6)).start().unwrap()
+    });
+    let expected = [1, 2].map(|id| (n(id), hosts.address(id)));
+    let seeds = format!("{},{}", hosts.address(1), hosts.address(2));
+    eventually("a new client lists both nodes correctly", || {
+        let client = Remote::<Scribe>::builder_for("orders", &seeds).unwrap().connect().unwrap();
+        client.nodes(LONG) == expected
+    });
+}
+
+#[test]
 fn forgotten_node_takes_no_write_until_it_is_added_again() {
     let hosts = Hosts::new();
     let (first, second) = (hosts.start(1, 1), hosts.joiner(2, 2).start().unwrap());

@@ -36,7 +36,7 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     let open = || {
         Survivor::open(data, id, members.clone(), &Config::new(Map::default())).with_context(|| {
             let data = data.display();
-            format!("{data}: expected data from `raft run`; to recover your own program's data, call `raft::recovery` from it")
+            format!("cannot read {data} (the data of your own program needs `raft::recovery`)")
         })
     };
     if let Some(index) = skipped.map(LogIndex::new) {

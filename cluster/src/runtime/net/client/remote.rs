@@ -348,7 +348,7 @@ impl<N: NetNode> RemoteBuilder<N> {
         if !seeds.is_empty() {
             let known = Vec::from_iter(seeds.iter().cloned().chain(roster.nodes().map(|it| it.1)));
             let fetched = RosterClient::connect(&net, None, &known, discovery_timeout)
-                .and_then(|mut client| client.fetch())
+                .and_then(|client| client.discover(&known))
                 .map_err(|error| error.at_start("cannot discover the nodes"))?;
             roster = roster.merged(&fetched);
         }

@@ -30,6 +30,8 @@ use crate::{Access, NodeId};
 const POLL: Duration = Duration::from_millis(20);
 /// The longest time that a comparison of lineages waits for the other nodes after the first reply.
 const FURTHER_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time that a discovery waits for further nodes after the first roster.
+const UNLISTED_TIMEOUT: Duration = Duration::from_millis(250);
 /// The interval at which a waiting client checks for its cancellation.
 const CANCEL_POLL: Duration = Duration::from_millis(250);
 
@@ -91,6 +93,41 @@ impl RosterClient {
             }
         }
         Err(self.failure(&BTreeMap::new()))
+    }
+
+    /// Like [`fetch`](Self::fetch), but corrects the addresses that the first node has only from its own options.
+    ///
+    /// `addresses` are those of this client. A node that replies at one of them and lists itself there keeps it, because
+    /// one node's typing error must not hide another node from the clients.
+    pub(crate) fn discover(mut self, addresses: &[Address]) -> Result<Roster, RosterError> {
+        let (mut welcomes, mut replies) = (BTreeMap::new(), Vec::<(usize, Roster)>::new());
+        let mut pending = BTreeSet::from_iter(0..addresses.len());
+        while (replies.is_empty() || !pending.is_empty())
+            && self.may_succeed()
+            && let Some((index, event)) = self.next_event(self.deadline)
+        {
+            match event {
+                Event::Welcomed(id, origin) => _ = welcomes.insert(index, (id, origin)),
+                Event::Roster(roster) => {
+                    if replies.is_empty() {
+                        pending.retain(|&it| roster.nodes().all(|(_, at)| at != addresses[it]));
+                        self.deadline = self.deadline.min(platform::now() + UNLISTED_TIMEOUT);
+                    }
+                    pending.remove(&index);
+                    replies.push((index, roster));
+                }
+                Event::Closed(_) => _ = pending.remove(&index),
+                Event::Opened(_) | Event::Gauges(_) | Event::Reply(_) => {}
+            }
+        }
+        let (source, first) = replies.first().ok_or_else(|| self.failure(&BTreeMap::new()))?;
+        let confirmed = replies.iter().filter_map(|(index, roster)| {
+            let (&(id, origin), address) = (welcomes.get(index)?, &addresses[*index]);
+            let id = id.filter(|&id| first.address(id).is_some())?;
+            let is_own = roster.address(id) == Some(address);
+            (is_own && !origin.contradicts(welcomes.get(source)?.1)).then(|| (id, address.clone()))
+        });
+        Ok(Roster::configured(confirmed).merged(first))
     }
 
     /// Returns the roster of each node that replies in time, with the index of its address.
