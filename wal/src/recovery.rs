@@ -144,7 +144,7 @@ impl<'a, F: Files> Recovery<'a, F> {
         if let Some(trouble) = &trouble
             && (headers.is_empty() || !self.options.truncates())
         {
-            return Err(OpenError::Corrupt(trouble.clone()));
+            return Err(self.refusal(ids, trouble.clone()));
         }
         self.log = headers[0].log;
         self.expected = headers[0].first;
@@ -165,7 +165,7 @@ impl<'a, F: Files> Recovery<'a, F> {
         let damage = damage.or(trouble).or_else(|| self.missing_start(ids[0]));
         match damage {
             Some(damage) if !self.options.truncates() || stops.is_empty() => {
-                Err(OpenError::Corrupt(damage))
+                Err(self.refusal(ids, damage))
             }
             Some(damage) => self.repair(ids, &headers, &stops, damage),
             None => self.repair_tail(&headers, &stops),
@@ -420,6 +420,36 @@ impl<'a, F: Files> Recovery<'a, F> {
         self.expected = sequence;
         self.floor = self.floor.max(frame.floor);
         Ok(Ok(()))
+    }
+
+    /// Returns the error for `damage`, with a remedy if only compacted segments are affected. A copy in several passes
+    /// leaves such segments behind.
+    fn refusal(&mut self, ids: &[u64], mut damage: Corrupt) -> OpenError {
+        if let Some(start) = self.newest_floor(ids).map(segment_name)
+            && damage.file < start
+        {
+            damage.problem += &format!(
+                "; the log begins with {start}, so delete the older segments, which a copy has left"
+            );
+        }
+        OpenError::Corrupt(damage)
+    }
+
+    /// Returns the floor that the newest of the segments `ids` records, if it is among them. The oldest and the newest
+    /// segment must belong to the same log.
+    fn newest_floor(&mut self, ids: &[u64]) -> Option<u64> {
+        let [oldest, newest] =
+            [ids.first()?, ids.last()?].map(|&id| self.header(id, None).ok()?.ok());
+        let newest = newest.filter(|it| oldest.is_some_and(|oldest| oldest.log == it.log))?;
+        let mut reader = Reader::open(self.files, segment_name(newest.segment)).ok()?;
+        let (mut floor, mut at) = (newest.floor, format::first_frame(newest.align));
+        while let Ok(Ok(frame)) = reader.frame(self.files, at, newest.log, true)
+            && self.is_here(&frame, &newest, at)
+        {
+            floor = floor.max(frame.floor);
+            at = format::align_up(frame.end(), newest.align);
+        }
+        ids.contains(&floor).then_some(floor)
     }
 
     fn missing_start(&mut self, oldest: u64) -> Option<Corrupt> {

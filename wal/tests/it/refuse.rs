@@ -69,6 +69,36 @@ pub(crate) fn missing_segments(options: Options) -> Result<()> {
 }
 
 #[test]
+fn compacted_segments_that_a_copy_has_left_are_named() -> Result<()> {
+    // The first pass of the copy sees an incomplete segment. The next one is either needed, or compacted too.
+    for (kept, start) in [(2, SECOND), (1, THIRD)] {
+        let mut world = World::after(7, small(), &[Append(64), Sync])?;
+        let leftover = world.directory.contents(FIRST).expect("the file exists");
+        world.run(&[
+            Append(64),
+            RollOver,
+            Append(64),
+            RollOver,
+            Append(64),
+            Compact(kept),
+            Close,
+        ])?;
+        world.directory.put(FIRST, &leftover);
+        let message = refusal(&world)?;
+        assert!(
+            message.contains(&format!("begins with {start}, so delete the older")),
+            "{message}"
+        );
+        world.directory.take(FIRST);
+        world.open()?;
+    }
+    let world = three(&small())?;
+    world.directory.take(SECOND);
+    assert!(!refusal(&world)?.contains("delete"));
+    Ok(())
+}
+
+#[test]
 fn swapped_segments_are_rejected() {
     let world = three(&small()).expect("a log");
     let (first, second) = (world.directory.contents(FIRST), world.directory.contents(SECOND));
