@@ -359,6 +359,44 @@ fn renewed_certificate_is_loaded_as_soon_as_its_files_are_usable() {
 }
 
 #[test]
+fn valid_certificate_is_not_replaced_by_one_that_clients_refuse() {
+    news::listen(NET);
+    let (authority, other) = (Authority::new(), Authority::new());
+    authority.sign("n1", "n1.orders", 4000);
+    authority.sign("ann", "ann", 4000);
+    let (server, nodes) = single_server(authority.tls("n1"));
+    let (health, path) = (lookout_of(&server), authority.path("n1.pem").display().to_string());
+    for (issuer, host, year, flaw) in [
+        (&authority, "n1.orders", 2020, Some("it has expired")),
+        (&authority, "n2.orders", 4000, Some("it lacks the DNS name n1.orders")),
+        (&other, "n1.orders", 4000, Some("the authority does not accept it")),
+        (&authority, "n1.orders", 4001, None),
+    ] {
+        issuer.sign("new", host, year);
+        for kind in ["pem", "key"] {
+            let [from, to] = ["new", "n1"].map(|name| format!("{name}.{kind}"));
+            fs::copy(issuer.path(&from), authority.path(&to)).unwrap();
+        }
+        let port = remote(&nodes, authority.tls("ann"));
+        assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "{flaw:?}");
+        let failed = format!("reload_failed{{node=\"n1\"}} {}\n", u8::from(flaw.is_some()));
+        assert!(get(&health, "/metrics").contains(&failed), "{flaw:?}");
+        assert!(news::told(&[&path, flaw.unwrap_or("reloaded")]).is_some(), "{flaw:?}");
+    }
+}
+
+#[test]
+fn client_with_tls_reports_a_server_without_it() {
+    let authority = Authority::new();
+    authority.sign("ann", "ann", 4000);
+    let (builder, nodes) = first_of(1);
+    let (_server, port) = (builder.start().unwrap(), remote(&nodes, authority.tls("ann")));
+    assert_eq!(ask(&*port, 1, Ask::Count), Err(NoAnswer::Unreachable));
+    let obstacle = port.obstacle(n(1)).unwrap();
+    assert!(obstacle.contains("the other side does not use TLS"), "{obstacle}");
+}
+
+#[test]
 fn expiry_metric_reports_an_intermediate_certificate_that_expires_first() {
     let authority = Authority::new();
     authority.sign_through_intermediate("n1", "n1.orders", 3000);

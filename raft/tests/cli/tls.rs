@@ -16,7 +16,7 @@ fn shown(authority: &Authority, name: &str, ca: PathBuf) -> Vec<String> {
 }
 
 /// A client without a valid certificate logs the reason for its rejection, and is served once its certificate is
-/// replaced. A running node also reloads its own certificate when the file changes.
+/// replaced. A running node also reloads its own files when they change.
 #[test]
 fn invalid_certificates_are_rejected_with_a_reason() {
     let (authority, other) = (Arc::new(Authority::new()), Authority::new());
@@ -52,7 +52,10 @@ fn invalid_certificates_are_rejected_with_a_reason() {
         assert!(told.len() >= 3 && told.iter().all(|line| line.contains(why)), "{why:?}: {said}");
     };
     // A plaintext client receives TLS bytes, which it cannot parse.
-    refused(Vec::new(), "reason=foreign detail=\"the data is not in this protocol\"");
+    refused(
+        Vec::new(),
+        "reason=foreign detail=\"the data is not in this protocol: the other side requires TLS",
+    );
     // The nodes reject a certificate from a different CA with the same name, and then an expired certificate.
     refused(
         shown(&other, "eve", ca()),
@@ -67,13 +70,14 @@ fn invalid_certificates_are_rejected_with_a_reason() {
     refused(trusts_other, "reason=certificate detail=\"invalid peer certificate: BadSignature\"");
     authority.sign("late", "late", 4000);
     eventually("still rejected", || status(shown(&authority, "late", ca())).0.then_some(()));
-    let ann_is_told = |what: &str, told: &dyn Fn(&str) -> bool| {
-        eventually(what, || told(&status(shown(&authority, "ann", ca())).1).then_some(()));
-    };
+    // A node does not replace a valid certificate with an expired one.
     authority.sign("n3", "n3.tests", 2020);
-    ann_is_told("n3 did not reload its certificate", &|said| {
-        said.contains("invalid peer certificate: certificate expired")
-    });
+    let (served, said) = status(shown(&authority, "ann", ca()));
+    assert!(served && !said.contains("certificate"), "{said}");
     authority.sign("n3", "n3.tests", 4000);
-    ann_is_told("n3 is still rejected", &|said| !said.contains("no node could serve"));
+    std::fs::write(ca(), authority.pem() + &other.pem()).expect("a disk");
+    eventually("a node did not reload the authorities", || {
+        let (served, said) = status(shown(&other, "eve", ca()));
+        (served && !said.contains("certificate")).then_some(())
+    });
 }

@@ -326,7 +326,7 @@ impl Setup {
     fn validate(&self, protocol: &dyn Protocol) -> Result<(), InvalidConfig> {
         self.limits.validate()?;
         if let Some(tls) = &self.tls {
-            tls.check(&self.cluster)?;
+            tls.assign(&self.cluster, self.here)?;
         }
         #[cfg(feature = "tls")]
         self.roles.validate(self.tls.is_some())?;

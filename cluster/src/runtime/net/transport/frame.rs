@@ -177,6 +177,10 @@ fn append_with(
 /// Returns the error message for data in a foreign protocol. Quotes a readable first line, which often identifies the
 /// other service.
 fn foreign(bytes: &[u8]) -> String {
+    // An alert or a handshake record, followed by the major version.
+    if let [0x15 | 0x16, 3, ..] = bytes {
+        return "the data is not in this protocol: the other side requires TLS".to_owned();
+    }
     let line = bytes.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
     let line = &line[..line.len().min(100)];
     match std::str::from_utf8(line) {

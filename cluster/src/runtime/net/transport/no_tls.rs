@@ -29,6 +29,10 @@ impl Tls {
         match *self {}
     }
 
+    pub(crate) fn assign(&self, _: &ClusterId, _: NodeId) -> Result<(), InvalidConfig> {
+        match *self {}
+    }
+
     pub(crate) fn accept(&self) -> Result<Session, Refused> {
         match *self {}
     }

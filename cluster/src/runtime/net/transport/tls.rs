@@ -13,7 +13,9 @@ use platform::net::Stream;
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
-use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
+use rustls::{
+    AlertDescription, ClientConnection, Connection, Error, InvalidMessage, ServerConnection,
+};
 
 use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
@@ -28,8 +30,9 @@ use crate::{InvalidConfig, NodeId};
 /// that node, and no other, on both inbound and outbound connections. A client's certificate may contain any name.
 ///
 /// The files are read for every new connection, so replacing a certificate does not require a restart. If the files
-/// cannot be read or are invalid, the previous certificates stay in use and a warning is logged. Open connections are
-/// not affected.
+/// cannot be read or are invalid, the previous certificates stay in use and a warning is logged. The same applies if a
+/// valid certificate is replaced by one that has expired, is not valid yet, has another authority, or lacks the node's
+/// name. Open connections are not affected.
 ///
 /// If the certificate in use or an intermediate certificate expires within 14 days, a warning is logged (feature
 /// `tracing`) when the certificate is loaded. A server repeats the warning once a day. The expiry of the authority's
@@ -101,6 +104,13 @@ impl Tls {
         let checked = server_name(&cluster.host_of(NodeId::new(1)));
         let expected = "a non-numeric name, which TLS requires";
         checked.map(drop).map_err(|_| InvalidConfig::new("cluster", cluster, expected))
+    }
+
+    /// Like [`check`](Self::check), and makes later reloads require the name of `node`.
+    pub(crate) fn assign(&self, cluster: &ClusterId, node: NodeId) -> Result<(), InvalidConfig> {
+        self.check(cluster)?;
+        server_name(&cluster.host_of(node)).into_iter().for_each(|host| self.0.add_host(host));
+        Ok(())
     }
 
     /// Creates a session for an inbound connection from a peer or a client.
@@ -231,6 +241,9 @@ fn refusal(error: Error) -> Refused {
     let hint = match error {
         Error::AlertReceived(AlertDescription::DecryptError | AlertDescription::UnknownCA) => {
             " (use a certificate that the other side's authority has signed)"
+        }
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            " (the other side does not use TLS)"
         }
         _ => "",
     };

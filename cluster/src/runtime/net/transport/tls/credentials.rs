@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use platform::fs::{self, Mode};
-use rustls::client::Resumption;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::client::{Resumption, verify_server_name};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
 use super::{TlsError, pem};
@@ -28,6 +28,8 @@ pub(super) struct Credentials {
     files: [File; 3],
     /// Whether clients must present a certificate.
     is_mutual: bool,
+    /// The names of the nodes that present the certificate.
+    hosts: Mutex<Vec<ServerName<'static>>>,
     current: Mutex<Current>,
 }
 
@@ -54,6 +56,8 @@ pub(super) struct Loaded {
     pub(super) roots: Arc<RootCertStore>,
     /// The earliest expiry time of the certificate and its intermediates, in seconds since the Unix epoch.
     pub(super) expiry: Option<u64>,
+    chain: Arc<[CertificateDer<'static>]>,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Credentials {
@@ -74,8 +78,17 @@ impl Credentials {
     fn new(files: [File; 3], is_mutual: bool) -> Result<Self, TlsError> {
         let contents = read_all(&files)?;
         let loaded = load(&files, &contents, is_mutual)?;
+        warn_of_expiry(&files[1].path, loaded.expiry);
         let current = Mutex::new(Current { contents, loaded, failure: None });
-        Ok(Self { files, is_mutual, current })
+        Ok(Self { files, is_mutual, hosts: Mutex::default(), current })
+    }
+
+    /// Records that the node `host` presents the certificate.
+    pub(super) fn add_host(&self, host: ServerName<'static>) {
+        let mut hosts = lock(&self.hosts);
+        if !hosts.contains(&host) {
+            hosts.push(host);
+        }
     }
 
     /// Returns the paths that [`open`](Self::open) was given.
@@ -92,9 +105,15 @@ impl Credentials {
         let mut current = lock(&self.current);
         let reloaded = contents.and_then(|contents| {
             if contents != current.contents {
-                current.loaded = load(&self.files, &contents, self.is_mutual)?;
-                current.contents = contents;
-                logging::reloaded(self.paths()[1]);
+                let (loaded, path) =
+                    (load(&self.files, &contents, self.is_mutual)?, self.paths()[1]);
+                // A leader with a bad certificate would keep its peers, but lock out every new client.
+                if loaded.chain != current.loaded.chain && self.verify(&current.loaded).is_ok() {
+                    self.verify(&loaded).map_err(|flaw| problem(path, flaw))?;
+                }
+                logging::reloaded(path);
+                warn_of_expiry(path, loaded.expiry);
+                (current.loaded, current.contents) = (loaded, contents);
             }
             Ok(())
         });
@@ -104,6 +123,30 @@ impl Credentials {
             current.failure.clone_from(&failure);
         }
         (current.loaded.clone(), failure)
+    }
+
+    /// Checks that the other side would accept the certificate now. The message of an error does not change over time.
+    fn verify(&self, loaded: &Loaded) -> Result<(), String> {
+        use CertificateError::{ExpiredContext, NotValidYetContext};
+        let Some((own, intermediates)) = loaded.chain.split_first() else { return Ok(()) };
+        let now = UnixTime::since_unix_epoch(platform::unix_time());
+        match loaded.verifier.verify_client_cert(own, intermediates, now) {
+            Err(Error::InvalidCertificate(ExpiredContext { .. })) => {
+                Err("it has expired".to_owned())
+            }
+            Err(Error::InvalidCertificate(NotValidYetContext { .. })) => {
+                Err("it is not valid yet".to_owned())
+            }
+            // Only the clients know the authority of any other certificate.
+            Err(error) if self.is_mutual => {
+                Err(format!("the authority does not accept it: {error}"))
+            }
+            Ok(_) | Err(_) => lock(&self.hosts).iter().try_for_each(|host| {
+                let named =
+                    ParsedCertificate::try_from(own).and_then(|it| verify_server_name(&it, host));
+                named.map_err(|_| format!("it lacks the DNS name {}", host.to_str()))
+            }),
+        }
     }
 
     /// Warns if the certificate in use expires soon, or if the files cannot be used.
@@ -165,7 +208,8 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
             .build()
             .map_err(|error| problem(authority, error))?;
     let expiry = expiry(&*verifier, &chain);
-    let verifier = if is_mutual { verifier } else { WebPkiClientVerifier::no_client_auth() };
+    let of_clients =
+        if is_mutual { Arc::clone(&verifier) } else { WebPkiClientVerifier::no_client_auth() };
     let of_own = |error| match error {
         Error::InconsistentKeys(_) => {
             let key_file = key_file.display();
@@ -176,21 +220,21 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     let mut accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(of_own)?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(of_clients)
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(of_own)?;
     let mut connecting = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(of_own)?
         .with_root_certificates(Arc::clone(&roots))
-        .with_client_auth_cert(chain, key)
+        .with_client_auth_cert(chain.clone(), key)
         .map_err(of_own)?;
     // Disable session resumption, which would accept a certificate that has expired since the first handshake.
     accepting.send_tls13_tickets = 0;
     accepting.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     connecting.resumption = Resumption::disabled();
-    warn_of_expiry(own, expiry);
-    Ok(Loaded { accepting: Arc::new(accepting), connecting: Arc::new(connecting), roots, expiry })
+    let (accepting, connecting) = (Arc::new(accepting), Arc::new(connecting));
+    Ok(Loaded { accepting, connecting, roots, expiry, chain: chain.into(), verifier })
 }
 
 /// Returns the earliest expiry time of the first certificate in `chain` and the intermediates on its path.
