@@ -8,7 +8,7 @@ use testkit::news::{listen, told};
 
 use crate::net::{LONG, doors, orders, servers};
 use crate::net_hostile::{CLIENT, REFUSAL, connect, frame, hello, next_frame, welcome};
-use crate::scribe::{Config, Scribe, n};
+use crate::scribe::{Config, Scribe, eventually, n};
 
 /// The log target for connection events.
 pub(crate) const NET: &str = "cluster::net";
@@ -86,4 +86,22 @@ fn server_warns_of_a_move_and_of_a_missing_journal() {
     std::fs::remove_dir_all(directory.path().join("journal")).unwrap();
     start();
     assert!(has_logged("no journal"));
+}
+
+#[test]
+fn both_sides_warn_of_a_mistyped_address() {
+    listen(NET);
+    // No other test uses these ids, so they identify the lines.
+    let ((listeners, nodes), ids) = (doors(2), [n(4801), n(4802)]);
+    let (root, wrong) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
+    let _servers = [(0, wrong), (1, nodes[1].1)].map(|(index, second)| {
+        let builder = Server::<Scribe>::builder(orders(), ids[index], Config::default());
+        let builder = builder.nodes([(ids[0], nodes[0].1), (ids[1], second)]);
+        let listener = listeners[index].try_clone().unwrap();
+        builder.listener(listener).directory(root.path().join(index.to_string())).start().unwrap()
+    });
+    for (warning, at) in [("is running, but unreachable", wrong), ("no peer connects", nodes[1].1)]
+    {
+        eventually(warning, || told(&["WARN", warning, &format!("node=n4802 at={at}")]).is_some());
+    }
 }

@@ -146,7 +146,12 @@ pub(super) fn expiring(certificate: &Path, days: u64) {
 
 /// Logs that `node` reaches its peers, but they do not reach it.
 pub(super) fn uncalled(node: NodeId, at: &Address) {
-    warn!(target: "cluster::net", %node, %at, "no peer connects to this node: check its listed address and the firewall");
+    warn!(target: "cluster::net", %node, %at, "no peer connects to this node: check its address here and on its peers, and the firewall");
+}
+
+/// Logs that `node` connects to this node, but this node cannot connect to it.
+pub(super) fn unreachable_caller(node: NodeId, at: &Address) {
+    warn!(target: "cluster::net", %node, %at, "this peer is running, but unreachable at its listed address: check `--nodes` here, and the firewall");
 }
 
 /// Logs a failed attempt of a joining node to become a full member. The events of a join keep their released target.

@@ -13,6 +13,7 @@ pub(crate) mod handler;
 pub(crate) mod hosted;
 pub(crate) mod intake;
 pub(crate) mod launch;
+pub(crate) mod one_way;
 pub(crate) mod peer_link;
 pub(crate) mod peer_table;
 pub(crate) mod peer_transport;

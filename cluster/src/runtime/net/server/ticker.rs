@@ -1,5 +1,5 @@
 //! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks and its lineage. It
-//! also drives a pending [`Recovery`], records [`Provisional`] voters, and notices that no peer can reach the node.
+//! also drives a pending [`Recovery`], records [`Provisional`] voters, and warns of connections that work in only one direction.
 
 use std::io;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, Sender};
 use platform::thread::JoinHandle;
 
+use super::one_way::OneWay;
 use super::recovery::Recovery;
 use super::state::ServerState;
 use crate::net::identity::data_dir::DataDirError;
@@ -20,8 +21,6 @@ use crate::{NodeState, Role};
 
 /// How often the identity is saved. A copy of a running node's directory is recognised once it is about this old.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The number of intervals after which a node warns that its peers do not connect to it.
-const UNCALLED_TICKS: u32 = 5;
 
 /// Saves the identity periodically, and a last time when it is stopped.
 pub(crate) struct Ticker {
@@ -39,7 +38,7 @@ impl Ticker {
         let node = server.here;
         let (recoveries, received) = crossbeam_channel::bounded::<Arc<Recovery>>(1);
         let run = move || {
-            let (mut has_failed, mut recovery, mut uncalled) = (false, None, 0);
+            let (mut has_failed, mut recovery, mut one_way) = (false, None, OneWay::default());
             loop {
                 let event = platform::sync::receive(&received, INTERVAL);
                 let saved = tick(&disk, &server).and_then(|()| settle(&mut voters, &server));
@@ -50,7 +49,7 @@ impl Ticker {
                 if matches!(event, Err(RecvTimeoutError::Disconnected)) {
                     return;
                 }
-                watch_callers(&mut uncalled, &server);
+                one_way.tick(&server);
                 recovery = event.ok().or(recovery).filter(|it| !it.settle(&server));
             }
         };
@@ -79,16 +78,6 @@ fn settle(voters: &mut Option<Provisional>, server: &ServerState) -> Result<(), 
         *voters = None;
     }
     Ok(())
-}
-
-/// Counts the consecutive `ticks` in which the node reaches peers, but none reaches the node. Warns once in that time.
-fn watch_callers(ticks: &mut u32, server: &ServerState) {
-    let peers = server.peers.latest();
-    let is_uncalled = server.peers().next().is_some() && !peers.links().any(|it| it.1.is_calling());
-    *ticks = if is_uncalled { ticks.saturating_add(1) } else { 0 };
-    if let Some(address) = peers.roster.address(server.here).filter(|_| *ticks == UNCALLED_TICKS) {
-        logging::uncalled(server.here, address);
-    }
 }
 
 fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
