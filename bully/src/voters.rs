@@ -23,7 +23,7 @@ pub(crate) enum ChangeError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(
-        "nothing was changed: {0} must be up and upgraded for the first change of the voters ({1}); \
+        "the voters are unchanged: {0} must be up and upgraded for the first change of the voters ({1}); \
          if it is lost, replace it first, as in \"A lost machine\" in the manual"
     )]
     Unsupported(NodeId, CallError),

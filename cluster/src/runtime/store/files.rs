@@ -48,15 +48,23 @@ impl WatchedFile {
             } else {
                 return Ok(());
             };
-        Err(io::Error::other(format!("{} was {change} while in use{REPLACE}", self.path.display())))
+        Err(io::Error::other(changed(&self.path, change)))
     }
 }
 
+fn changed(path: &Path, change: &str) -> String {
+    // Operators delete lock files that they take for stale. Such a file has no contents.
+    let is_lock = path.extension().or(path.file_name()).is_some_and(|it| it == "lock");
+    let restart =
+        if is_lock { "; if only this file is affected, start the node again" } else { "" };
+    format!("{} was {change} while in use{restart}{REPLACE}", path.display())
+}
+
 fn named(path: &Path, error: io::Error) -> io::Error {
-    let (path, kind) = (path.display(), error.kind());
+    let kind = error.kind();
     let message = match kind {
-        io::ErrorKind::NotFound => format!("{path} was deleted or moved while in use{REPLACE}"),
-        _ => format!("cannot check {path}: {error}"),
+        io::ErrorKind::NotFound => changed(path, "deleted or moved"),
+        _ => format!("cannot check {}: {error}", path.display()),
     };
     io::Error::new(kind, message)
 }
