@@ -9,7 +9,7 @@ use super::recovery::last_entry;
 use crate::clients::{self, Clients};
 use crate::operator::{Operator, Stalled};
 use crate::plan::Mistake;
-use crate::site::{DATA, HostId, Id, SECOND, Site};
+use crate::site::{CALL_TIMEOUT, DATA, HostId, Id, SECOND, Site};
 
 /// The state of a node after `recover --skip`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,8 @@ enum Finding {
 pub(super) fn excise(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
     let (site, members) = (operator.site.clone(), operator.site.members());
     clients.stop();
+    // The probe must be the last entry, but a node may still be serving a request of a killed application.
+    sleep(CALL_TIMEOUT);
     let (begun, (_, laggard)) = (site.world.elapsed(), pick_member(operator));
     if members.len() > 2 && operator.rng.below(3) == 0 {
         site.stop(laggard);

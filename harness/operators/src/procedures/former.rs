@@ -75,8 +75,11 @@ fn add_again(operator: &mut Operator, host: HostId, is_empty: bool) {
         sleep(operator.rng.span(SECOND..=10 * SECOND));
         site.state().members.insert(id, host);
         let added = site.run(0, &format!("members add {id}={}", site.address(host)));
-        let is_former_witness = added.output.contains("empty its directory");
-        if is_former_witness || is_empty && added.output.contains("`--join` in place of") {
+        // The node is a former witness, or has founded a cluster with other empty machines that reached no member.
+        let must_be_empty = ["empty its directory", "in an empty directory"]
+            .iter()
+            .any(|it| added.output.contains(it));
+        if must_be_empty || is_empty && added.output.contains("`--join` in place of") {
             site.stop(host);
             site.empty(host);
             let line = site.joining_line(id, host);
