@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use cluster::net::lineage::Lineage;
 use cluster::net::{Builder, Reason, Remote, RosterChange, Server, StartError};
-use cluster::{NodeId, Port};
+use cluster::{NoAnswer, NodeId, Port};
 use tempfile::TempDir;
 
-use crate::net::{LONG, doors, orders};
+use crate::net::{LONG, ask, doors, orders, remote};
 use crate::scribe::{Ask, Config, Scribe, eventually, n};
 
 struct Site {
@@ -226,4 +226,42 @@ fn restore_requires_an_empty_directory() {
     fs::write(site.path("disk/lineage"), "ab").unwrap();
     let error = site.builder(1).directory(site.path("disk")).start().unwrap_err().to_string();
     assert!(error.contains("16 hexadecimal digits"), "{error}");
+}
+
+#[test]
+fn client_uses_only_the_cluster_with_the_most_nodes_that_it_reaches() {
+    let site = Site::new();
+    let (_alone, lineage) = (site.start_alone().unwrap(), Lineage::random());
+    let _majority = [2, 3].map(|id| {
+        let path = site.path(&id.to_string());
+        lineage.create_directory(&path, [7_u64]).unwrap();
+        let listener = site.listeners[id as usize - 1].try_clone().unwrap();
+        let builder = Server::<Scribe>::builder(orders(), n(id), Config::default());
+        builder.nodes(site.nodes[1..].to_vec()).listener(listener).directory(path).start().unwrap()
+    });
+    let is_barred = |client: &Remote<Scribe>, id| {
+        ask(client, id, Ask::Count) == Err(NoAnswer::Unreachable)
+            && client.obstacle(n(id)).is_some_and(|it| it.contains("different clusters"))
+    };
+    let seeds = |count| {
+        let seeds = Vec::from_iter(site.nodes[..count].iter().map(|it| it.1.to_string()));
+        Remote::<Scribe>::builder_for("orders", &seeds.join(",")).unwrap().connect()
+    };
+    // On a busy machine, a node may reply after a new client has stopped waiting for it.
+    eventually("the first call avoids n1", || is_barred(&remote(&site.nodes), 1));
+    eventually("a tie is refused", || {
+        let client = remote(&site.nodes[..2]);
+        is_barred(&client, 1) && is_barred(&client, 2)
+    });
+    eventually("a tie of seeds is refused", || {
+        seeds(2).is_err_and(|it| it.to_string().contains("different clusters"))
+    });
+    eventually("seeds lead to the majority", || {
+        seeds(3).is_ok_and(|it| it.members() == [n(2), n(3)])
+    });
+    let client = remote(&site.nodes);
+    eventually("the majority serves", || {
+        [2, 3].iter().all(|&id| ask(&*client, id, Ask::Count).is_ok())
+    });
+    assert!(is_barred(&client, 1));
 }

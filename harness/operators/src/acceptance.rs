@@ -58,6 +58,11 @@ fn tests(site: &Site) -> Vec<Test> {
     let weighted: [(usize, Test); _] = [
         (1, ("a command misbehaves", commands::check)),
         (1, ("a stranger is handled wrongly", strangers::check)),
+        // The options of `quorum` do not fit a single node.
+        (
+            usize::from(is_quorum == 0 && site.members().len() > 1),
+            ("a client uses another cluster", strangers::check_namesake),
+        ),
         (1, ("a differing setting is handled wrongly", settings::check)),
         (3, ("a node's absence is handled wrongly", failover::check)),
         (1, ("an outage is reported wrongly", failover::check_outage)),

@@ -1,4 +1,4 @@
-//! Checks how a node handles connections that are no clients, and certificates that it cannot use.
+//! Checks the handling of connections that are no clients, of other clusters, and of certificates that cannot be used.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -9,7 +9,7 @@ use cluster::net::Limits;
 use machines::Tree;
 
 use super::{Outcome, Tester, judge, same};
-use crate::site::{CLUSTER, SECOND, wait};
+use crate::site::{CLUSTER, HostId, Id, SECOND, wait};
 use crate::socket::Socket;
 
 /// The first bytes of a load balancer's check, a Redis client, a TLS client, an SSH client, a node of a future protocol
@@ -80,6 +80,31 @@ fn await_end(mut socket: Socket, deadline: std::time::Instant) -> Outcome {
     Ok(())
 }
 
+/// Gives a client the address of another cluster with the same name, in addition to those of the members.
+pub(super) fn check_namesake(tester: &mut Tester) -> Outcome {
+    let site = tester.site.clone();
+    let (host, members) = (site.new_host(), site.wanted_roster());
+    let (address, code) = (site.address(host), status_code(tester));
+    site.note(format_args!("# db-{host} runs another cluster with the same name"));
+    let namesake = site.spawn_node(&site.machine(host), &format!("--id 98 --nodes 98={address}"));
+    tester.eventually(|| same("the other cluster's readiness", site.is_ready(host), true))?;
+    // A cluster receives its lineage within a second.
+    platform::thread::sleep(2 * SECOND);
+    let status = |contacts: String| wait(&site.spawn_client("status", &contacts));
+    let table = judge("status", status(format!("{address},{}", site.contacts(0))), code, &[])?;
+    ensure!(!table.contains("n98"), "`status` prints {table:?}");
+    let entries = Vec::from_iter(members.iter().map(|(id, at)| format!("{id}={at}"))).join(",");
+    judge("status", status(format!("98={address},{entries}")), code, &["different clusters"])?;
+    let tie = format!("{address},{}", site.address(tester.any_member().1));
+    judge("status", status(tie), 77, &["different clusters"])?;
+    namesake.kill();
+    Ok(())
+}
+
+fn status_code(tester: &Tester) -> u8 {
+    u8::from(tester.site.program == crate::Program::Bully && !tester.has_leader())
+}
+
 /// Damages a node's certificate file. The node must keep serving, and report the problem until it is repaired.
 pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
     let (site, (id, host)) = (tester.site.clone(), tester.any_member());
@@ -96,7 +121,7 @@ pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
         0 => format!("\u{feff}{text}").into_bytes(),
         _ => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
     };
-    let code = u8::from(site.program == crate::Program::Bully && !tester.has_leader());
+    let code = status_code(tester);
     for (contents, has_failed) in [(damaged, 1), (Some(repaired), 0)] {
         site.note(format_args!(
             "# {path} on db-{host} is {}",
@@ -122,7 +147,23 @@ pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
     );
     // A run may draw this test again.
     site.machine(host).put(&path, Some(&Tree::File(intact)));
+    check_wrong_renewal(tester, id, host)?;
     check_foreign_certificate(tester)
+}
+
+/// Renews a node's certificate with that of another node. The node must keep its own.
+fn check_wrong_renewal(tester: &Tester, id: Id, host: HostId) -> Outcome {
+    let machine = tester.site.machine(host);
+    let own = ["pem", "key"].map(|suffix| format!("/n{id}.{CLUSTER}.{suffix}"));
+    let intact = own.each_ref().map(|path| machine.copy(path));
+    tester.site.note(format_args!("# db-{host} receives the certificate of n98"));
+    let wrong = crate::certificates::issue(&format!("n98.{CLUSTER}"));
+    own.iter().zip(&wrong).for_each(|(path, (_, file))| machine.put(path, Some(file)));
+    let table = tester.expect("status", status_code(tester), &[])?;
+    ensure!(!table.contains("certificate"), "`status` prints {table:?}");
+    let has_failed = tester.metrics(host)?.get("cluster_certificate_reload_failed");
+    own.iter().zip(&intact).for_each(|(path, file)| machine.put(path, file.as_ref()));
+    same("the failure to reload", has_failed, Some(1))
 }
 
 fn check_foreign_certificate(tester: &Tester) -> Outcome {

@@ -7,6 +7,7 @@ use rustc_hash::FxHashMap;
 
 use crate::net::address::Address;
 use crate::net::identity::disk::Disk;
+use crate::net::identity::origin::Origin;
 use crate::net::logging;
 use crate::net::node::NetNode;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
@@ -24,6 +25,24 @@ use crate::{NoAnswer, NodeId, ReplyTo, TooLong};
 /// The maximum number of pending requests for gauges. An overloaded node drops such requests without a reply.
 const GAUGE_REQUESTS_MAX: u64 = 1024;
 
+/// The reason for not using a node whose lineage does not [prevail](Origin::prevailing).
+pub(crate) const OTHER_CLUSTER: &str = "the addresses lead to different clusters with the same name: check them, or stop the other cluster";
+
+/// What a channel reports to its table.
+pub(crate) enum Report<'a> {
+    /// A connection is waiting to be [admitted](Channel::admit), or a connection attempt has ended.
+    Contact,
+    /// An admitted node has sent its roster.
+    Roster(&'a Roster),
+}
+
+/// A new connection that carries no requests yet. The node may belong to another cluster, or its roster may remove this
+/// channel, and a request that had been sent by then would have an unknown outcome.
+struct Greeted {
+    connection: Arc<Connection>,
+    roster: Option<Roster>,
+}
+
 /// The connection to a node, and its pending requests.
 pub(crate) struct Channel<N: NetNode> {
     /// The node in this process, if there is one.
@@ -32,11 +51,10 @@ pub(crate) struct Channel<N: NetNode> {
     disk: Option<Arc<Disk>>,
     /// Whether the node of the current connection sends its roster.
     sends_roster: AtomicBool,
-    /// A new connection whose roster has not arrived. That roster may remove this channel, and a request that had been
-    /// sent by then would have an unknown outcome.
-    greeted: Mutex<Option<Arc<Connection>>>,
-    /// Returns `false` if the roster has removed this channel.
-    on_roster: Box<dyn Fn(&Roster) -> bool + Send + Sync>,
+    /// The origin of the node of the current connection.
+    origin: Mutex<Option<Origin>>,
+    greeted: Mutex<Option<Greeted>>,
+    report: Box<dyn Fn(Report<'_>) + Send + Sync>,
     state: Mutex<State<N>>,
     net: Arc<NetContext>,
 }
@@ -62,12 +80,57 @@ impl<N: NetNode> Channel<N> {
         here: Option<NodeId>,
         disk: Option<Arc<Disk>>,
         net: &Arc<NetContext>,
-        on_roster: impl Fn(&Roster) -> bool + Send + Sync + 'static,
+        report: impl Fn(Report<'_>) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (sends_roster, on_roster) = (AtomicBool::new(false), Box::new(on_roster));
+        let (sends_roster, report) = (AtomicBool::new(false), Box::new(report));
         let state = Mutex::new(State::First { queue: Vec::new(), is_bypassed: false });
-        let (greeted, net) = (Mutex::default(), Arc::clone(net));
-        Arc::new(Self { here, disk, sends_roster, greeted, on_roster, state, net })
+        let (origin, greeted, net) = (Mutex::default(), Mutex::default(), Arc::clone(net));
+        Arc::new(Self { here, disk, sends_roster, origin, greeted, report, state, net })
+    }
+
+    /// Returns the node's origin if the channel is open or can be admitted.
+    pub(crate) fn origin(&self) -> Option<Origin> {
+        (*lock(&self.origin)).filter(|_| self.is_open() || self.is_waiting())
+    }
+
+    /// Returns `true` if the node has sent its roster, but has not been admitted.
+    pub(crate) fn is_waiting(&self) -> bool {
+        lock(&self.greeted).as_ref().is_some_and(|it| it.roster.is_some())
+    }
+
+    /// Passes the roster of a waiting node to `learn`, and opens the channel if that returns `true`.
+    pub(crate) fn admit(&self, learn: impl FnOnce(&Roster) -> bool) {
+        let greeted = lock(&self.greeted).take_if(|it| it.roster.is_some());
+        if let Some(Greeted { connection, roster: Some(roster) }) = greeted
+            && learn(&roster)
+        {
+            self.open(&connection);
+        }
+    }
+
+    /// Stops using a node of another cluster. A waiting connection stays, because it may be admitted later.
+    pub(crate) fn bar(&self, address: &Address) {
+        self.shut(format!("at {address}: refused: {OTHER_CLUSTER}"), true);
+    }
+
+    /// Fails the pending and future requests.
+    fn shut(&self, because: String, is_refusal: bool) {
+        let before =
+            std::mem::replace(&mut *lock(&self.state), State::Shut { because, is_refusal });
+        match before {
+            State::First { queue, .. } => {
+                for (_, reply) in queue {
+                    reply.complete(Err(NoAnswer::Unreachable));
+                }
+            }
+            State::Shut { .. } => {}
+            State::Open { connection, under_way, .. } => {
+                connection.fail();
+                for reply in under_way.into_values() {
+                    reply.complete(Err(NoAnswer::Lost));
+                }
+            }
+        }
     }
 
     /// Returns the reason why the node, which is listed at `address`, is unreachable.
@@ -181,8 +244,23 @@ impl<N: NetNode> Channel<N> {
         }
     }
 
+    fn on_roster(&self, roster: Roster) {
+        let mut greeted = lock(&self.greeted);
+        let Some(waiting) = &mut *greeted else {
+            drop(greeted);
+            if !self.is_refused() {
+                (self.report)(Report::Roster(&roster));
+            }
+            return;
+        };
+        waiting.roster = Some(waiting.roster.take().unwrap_or_default().merged(&roster));
+        drop(greeted);
+        (self.report)(Report::Contact);
+    }
+
     /// Handles a farewell. The node will never process the pending requests, so they fail as unreachable.
     fn node_retired(&self) {
+        lock(&self.greeted).take();
         let unanswered = {
             let mut state = lock(&self.state);
             let State::Open { under_way, .. } = &mut *state else { return };
@@ -226,24 +304,26 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
     }
 
     fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), ConnectionError> {
-        let theirs = extension.as_ref().and_then(|it| it.declaration.as_ref());
-        if self
-            .disk
-            .as_ref()
-            .zip(theirs)
-            .is_some_and(|(own, it)| own.origin().contradicts(it.origin()))
-        {
+        let theirs = extension.as_ref().and_then(|it| Some(it.declaration.as_ref()?.origin()));
+        if self.disk.as_ref().zip(theirs).is_some_and(|(own, it)| own.origin().contradicts(it)) {
             let detail = "it belongs to another cluster than the node in this process";
             return Err(Refused::new(Reason::Cluster, detail).into());
         }
+        *lock(&self.origin) = Some(theirs.unwrap_or(Origin::Unnamed));
         self.sends_roster.store(extension.is_some(), Ordering::Relaxed);
         Ok(())
     }
 
     fn on_open(&self, connection: &Arc<Connection>) {
         match self.sends_roster.load(Ordering::Relaxed) {
-            true => *lock(&self.greeted) = Some(Arc::clone(connection)),
-            false => self.open(connection),
+            true => {
+                let connection = Arc::clone(connection);
+                *lock(&self.greeted) = Some(Greeted { connection, roster: None });
+            }
+            false => {
+                self.open(connection);
+                (self.report)(Report::Contact);
+            }
         }
     }
 
@@ -251,9 +331,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
         match frame.kind {
             Kind::Response => {}
             Kind::Roster => {
-                let is_listed = (self.on_roster)(&frame::read(frame.body)?);
-                let greeted = lock(&self.greeted).take();
-                greeted.iter().filter(|_| is_listed).for_each(|it| self.open(it));
+                self.on_roster(frame::read(frame.body)?);
                 return Ok(());
             }
             Kind::Farewell => {
@@ -298,20 +376,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
             ConnectionError::Io(_) => false,
         };
         lock(&self.greeted).take();
-        let shut = State::Shut { because: format!("at {at}: {broken}"), is_refusal };
-        let before = std::mem::replace(&mut *lock(&self.state), shut);
-        match before {
-            State::First { queue, .. } => {
-                for (_, reply) in queue {
-                    reply.complete(Err(NoAnswer::Unreachable));
-                }
-            }
-            State::Shut { .. } => {}
-            State::Open { under_way, .. } => {
-                for reply in under_way.into_values() {
-                    reply.complete(Err(NoAnswer::Lost));
-                }
-            }
-        }
+        self.shut(format!("at {at}: {broken}"), is_refusal);
+        (self.report)(Report::Contact);
     }
 }

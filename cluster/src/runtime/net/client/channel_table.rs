@@ -1,20 +1,22 @@
 //! A client's current members and the channels to them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use platform::net::Event;
 
-use super::channel::Channel;
+use super::channel::{Channel, Report};
 use crate::net::address::Address;
 use crate::net::identity::disk::Disk;
+use crate::net::identity::origin::Origin;
 use crate::net::node::NetNode;
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connectors::{Connectors, Target};
 use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{Handler, LoopContext, LoopWaker};
 use crate::net::versions::Versions;
+use crate::runtime::lock;
 use crate::{Members, NodeId};
 
 /// The time after which calls stop waiting for the first connection to a node, if another node is connected.
@@ -29,6 +31,10 @@ pub(crate) struct ChannelTable<N: NetNode> {
     /// The disk of that node, if it has one.
     disk: Option<Arc<Disk>>,
     has_learned: AtomicBool,
+    /// Whether the client has stopped waiting for further nodes before it selects a cluster.
+    has_surveyed: AtomicBool,
+    /// The lineage of the cluster that the client uses.
+    lineage: Mutex<Option<Origin>>,
     net: Arc<NetContext>,
     waker: LoopWaker,
 }
@@ -58,29 +64,69 @@ impl<N: NetNode> ChannelTable<N> {
         Arc::new_cyclic(|table| {
             let channels = members
                 .iter()
-                .map(|id| Self::channel(table.clone(), id, here, disk.clone(), net))
+                .map(|_| Self::channel(table.clone(), here, disk.clone(), net))
                 .collect();
             let configured = if here.is_some() { Roster::default() } else { roster.clone() };
             let versions = Versions::new(Channels { roster, members, channels });
             let (has_learned, net) = (AtomicBool::new(false), Arc::clone(net));
-            Self { versions, configured, here, disk, has_learned, net, waker }
+            let (has_surveyed, lineage) = (AtomicBool::new(false), Mutex::default());
+            Self {
+                versions,
+                configured,
+                here,
+                disk,
+                has_learned,
+                has_surveyed,
+                lineage,
+                net,
+                waker,
+            }
         })
     }
 
     fn channel(
         table: Weak<Self>,
-        id: NodeId,
         here: Option<NodeId>,
         disk: Option<Arc<Disk>>,
         net: &Arc<NetContext>,
     ) -> Arc<Channel<N>> {
-        Channel::new(here, disk, net, move |roster| {
+        Channel::new(here, disk, net, move |report| match (table.upgrade(), report) {
+            (Some(table), Report::Contact) => table.admit(),
             // A server's port follows only that server.
-            table.upgrade().filter(|_| here.is_none()).is_none_or(|table| {
-                table.learn(roster);
-                table.latest().get(id).is_some()
-            })
+            (Some(table), Report::Roster(roster)) if here.is_none() => table.learn(roster),
+            _ => {}
         })
+    }
+
+    /// Opens the channels of the waiting nodes, except those of another cluster with the same name.
+    ///
+    /// A client that used both clusters would split its writes, and could obtain one lock in each.
+    fn admit(self: &Arc<Self>) {
+        let Channels { roster, members, channels } = self.latest();
+        if self.here.is_some() {
+            // Each channel has compared its node with the node in this process.
+            return channels.iter().for_each(|channel| channel.admit(|_| true));
+        }
+        let origins = Vec::from_iter(channels.iter().filter_map(|it| it.origin()));
+        let prevailing = Origin::prevailing(&origins, *lock(&self.lineage));
+        let is_usable = |origin: Origin| !origin.has_lineage() || Some(origin) == prevailing;
+        let is_decided = origins.iter().filter(|&&it| is_usable(it)).count() >= members.majority()
+            || channels.iter().all(|it| !it.is_connecting() || it.is_waiting());
+        if !self.has_surveyed.fetch_or(is_decided, Ordering::Relaxed) && !is_decided {
+            return;
+        }
+        if prevailing.is_some() {
+            *lock(&self.lineage) = prevailing;
+        }
+        for (id, channel) in members.iter().zip(channels) {
+            match channel.origin().zip(roster.address(id)) {
+                Some((origin, address)) if !is_usable(origin) => channel.bar(address),
+                _ => channel.admit(|roster| {
+                    self.learn(roster);
+                    self.latest().get(id).is_some()
+                }),
+            }
+        }
     }
 
     pub(crate) fn latest(&self) -> &Channels<N> {
@@ -96,13 +142,10 @@ impl<N: NetNode> ChannelTable<N> {
             let moved =
                 members.iter().filter(|&id| roster.address(id) != before.roster.address(id));
             moved.filter_map(|id| before.get(id)).for_each(|channel| channel.on_moved());
-            let new = |id| {
-                Self::channel(Arc::downgrade(self), id, self.here, self.disk.clone(), &self.net)
-            };
-            let channels = members
-                .iter()
-                .map(|id| before.get(id).cloned().unwrap_or_else(|| new(id)))
-                .collect();
+            let new =
+                || Self::channel(Arc::downgrade(self), self.here, self.disk.clone(), &self.net);
+            let channels =
+                members.iter().map(|id| before.get(id).cloned().unwrap_or_else(new)).collect();
             Some(Channels { roster, members, channels })
         });
         self.has_learned.store(true, Ordering::Release);
@@ -113,6 +156,11 @@ impl<N: NetNode> ChannelTable<N> {
     pub(crate) fn awaits_roster(&self) -> bool {
         self.latest().channels.iter().any(|channel| channel.may_send_roster())
             && !self.has_learned.load(Ordering::Acquire)
+    }
+
+    /// Returns `true` if the node at the address of `id` has replied, but belongs to another cluster.
+    pub(crate) fn is_barred(&self, id: NodeId) -> bool {
+        self.latest().get(id).is_some_and(|it| it.is_waiting() && it.is_refused())
     }
 
     /// Returns the addresses at which `id` may be reachable.
@@ -132,11 +180,14 @@ pub(crate) struct ClientHandler<N: NetNode> {
     version: usize,
     /// The time for bypassing the nodes of that version that have not connected, or `None` once that is done.
     bypass_at: Option<Instant>,
+    /// The latest time for selecting a cluster, once a node has replied.
+    survey_until: Option<Instant>,
 }
 
 impl<N: NetNode> ClientHandler<N> {
     pub(crate) fn new(table: Arc<ChannelTable<N>>) -> Self {
-        Self { connectors: Connectors::new(&table.net), table, version: 0, bypass_at: None }
+        let connectors = Connectors::new(&table.net);
+        Self { connectors, table, version: 0, bypass_at: None, survey_until: None }
     }
 
     fn follow_table(&mut self) {
@@ -150,6 +201,23 @@ impl<N: NetNode> ClientHandler<N> {
             self.connectors.retarget(remote.map(target).collect());
             self.bypass_at = Some(platform::now() + BYPASS_AFTER);
         }
+    }
+
+    /// Selects a cluster if the remaining nodes do not reply soon after the first. Returns the time for the next check.
+    fn end_survey(&mut self, now: Instant) -> Option<Instant> {
+        let table = &self.table;
+        if table.has_surveyed.load(Ordering::Relaxed)
+            || !table.latest().channels.iter().any(|channel| channel.is_waiting())
+        {
+            return None;
+        }
+        let until = *self.survey_until.get_or_insert(now + BYPASS_AFTER);
+        if until > now {
+            return Some(until);
+        }
+        table.has_surveyed.store(true, Ordering::Relaxed);
+        table.admit();
+        None
     }
 
     /// Keeps calls from waiting for a node that hangs or is switched off. Returns the time for the next check.
@@ -174,8 +242,12 @@ impl<N: NetNode> Handler for ClientHandler<N> {
     }
 
     fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
+        let survey = self.end_survey(cx.now);
         self.follow_table();
-        self.connectors.on_tick(cx).into_iter().chain(self.bypass_slow_nodes(cx.now)).min()
+        [survey, self.connectors.on_tick(cx), self.bypass_slow_nodes(cx.now)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn close(&mut self) {

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::channel::OTHER_CLUSTER;
 use super::channel_table::{ChannelTable, ClientHandler};
 use super::roster_client::RosterClient;
 use crate::net::address::{self, Address, Resolve};
@@ -37,6 +38,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// connections. Any number of threads can submit any number of concurrent requests.
 ///
 /// - The client learns the [roster](crate::net#the-roster) from the nodes, and follows its changes.
+/// - If the addresses lead to several clusters with the same name, the client uses only the one with the most nodes
+///   that reply. In a tie, a new client uses none.
 /// - During the first connection attempt to a node, requests are queued. Afterwards, a request fails immediately with
 ///   [`NoAnswer::Unreachable`] if there is no connection.
 /// - If the connection is lost after a request may have been sent, the request fails with [`NoAnswer::Lost`], unless
@@ -167,8 +170,11 @@ impl<N: NetNode> Remote<N> {
         let begun = platform::now();
         let left = || timeout.saturating_sub(platform::since(begun));
         let nodes = self.nodes(timeout / 2);
-        let mut addresses: Vec<_> =
-            nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
+        let usable = nodes.iter().map(|it| it.0).filter(|&id| !self.table.is_barred(id));
+        let mut addresses: Vec<_> = usable.flat_map(|id| self.table.addresses(id)).collect();
+        if addresses.is_empty() {
+            return Err(RosterError::Refused(OTHER_CLUSTER.to_owned()));
+        }
         if let RosterChange::Move(node, address) = change {
             self.check_movable(*node, address, PROBE_TIMEOUT.min(timeout / 8))?;
         }
@@ -264,7 +270,9 @@ impl<N: NetNode> Remote<N> {
         let Some((occupant, origin)) = found else { return Ok(()) };
         let others = Vec::from_iter(members.iter().filter(|it| *it != address).cloned());
         if origin.has_lineage()
-            && self.roster_client(&others, timeout.saturating_sub(patience))?.rejects(origin)?
+            && self
+                .roster_client(&others, timeout.saturating_sub(patience))?
+                .rejects(node, origin)?
         {
             return Err(RosterError::Rejected(format!(
                 "the node at {address} belongs to another cluster with the same name: check the address, or start \

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
+use super::channel::OTHER_CLUSTER;
 use crate::contract::time::after;
 use crate::net::address::Address;
 use crate::net::identity::origin::Origin;
@@ -95,39 +96,38 @@ impl RosterClient {
         Err(self.failure(&BTreeMap::new()))
     }
 
-    /// Like [`fetch`](Self::fetch), but corrects the addresses that the first node has only from its own options.
+    /// Returns the roster with which a new client starts. `addresses` are those of this client.
     ///
-    /// `addresses` are those of this client. A node that replies at one of them and lists itself there keeps it, because
-    /// one node's typing error must not hide another node from the clients.
+    /// If the first roster lacks some of the addresses, this waits for further replies, and selects the
+    /// [prevailing](Origin::prevailing) cluster. A node that lists itself at the address where it has replied keeps that
+    /// address, because one node's typing error must not hide another node from the clients.
     pub(crate) fn discover(mut self, addresses: &[Address]) -> Result<Roster, RosterError> {
-        let (mut welcomes, mut replies) = (BTreeMap::new(), Vec::<(usize, Roster)>::new());
+        let (mut welcomes, mut replies) = (BTreeMap::new(), Vec::new());
         let mut pending = BTreeSet::from_iter(0..addresses.len());
         while (replies.is_empty() || !pending.is_empty())
             && self.may_succeed()
             && let Some((index, event)) = self.next_event(self.deadline)
         {
             match event {
-                Event::Welcomed(id, origin) => _ = welcomes.insert(index, (id, origin)),
+                Event::Welcomed(Some(id), origin) => _ = welcomes.insert(index, (id, origin)),
                 Event::Roster(roster) => {
-                    if replies.is_empty() {
-                        pending.retain(|&it| roster.nodes().all(|(_, at)| at != addresses[it]));
-                        self.deadline = self.deadline.min(platform::now() + UNLISTED_TIMEOUT);
-                    }
+                    let Some((id, origin)) = welcomes.remove(&index) else { continue };
                     pending.remove(&index);
-                    replies.push((index, roster));
+                    let is_listed = |&it: &usize| roster.nodes().any(|(_, at)| at == addresses[it]);
+                    if replies.is_empty() && is_listed(&index) && pending.iter().all(is_listed) {
+                        return Ok(roster);
+                    }
+                    self.deadline = self.deadline.min(platform::now() + UNLISTED_TIMEOUT);
+                    replies.push(Reply { id, address: &addresses[index], origin, roster });
                 }
                 Event::Closed(_) => _ = pending.remove(&index),
-                Event::Opened(_) | Event::Gauges(_) | Event::Reply(_) => {}
+                _ => {}
             }
         }
-        let (source, first) = replies.first().ok_or_else(|| self.failure(&BTreeMap::new()))?;
-        let confirmed = replies.iter().filter_map(|(index, roster)| {
-            let (&(id, origin), address) = (welcomes.get(index)?, &addresses[*index]);
-            let id = id.filter(|&id| first.address(id).is_some())?;
-            let is_own = roster.address(id) == Some(address);
-            (is_own && !origin.contradicts(welcomes.get(source)?.1)).then(|| (id, address.clone()))
-        });
-        Ok(Roster::configured(confirmed).merged(first))
+        if replies.is_empty() {
+            return Err(self.failure(&BTreeMap::new()));
+        }
+        starting_roster(replies).ok_or_else(|| RosterError::Refused(OTHER_CLUSTER.to_owned()))
     }
 
     /// Returns the roster of each node that replies in time, with the index of its address.
@@ -177,27 +177,37 @@ impl RosterClient {
     /// Returns `true` if the lineage of a node contradicts `origin`, and no node shares it. Fails if no node replies.
     ///
     /// A node with such an origin must not be listed, because it would serve the cluster's clients from its own data.
-    pub(crate) fn rejects(mut self, origin: Origin) -> Result<bool, RosterError> {
+    /// A node without a lineage objects too if it does not list `node`, which then cannot have named the cluster.
+    pub(crate) fn rejects(mut self, node: NodeId, origin: Origin) -> Result<bool, RosterError> {
         if self.connections.is_empty() || Planted::ambient().is(Bug::ListsForeignNodes) {
             return Ok(false);
         }
         let (mut pending, mut verdict) = (BTreeSet::from_iter(0..self.connections.len()), None);
+        let mut origins = BTreeMap::new();
         while (verdict.is_none() || !pending.is_empty())
             && self.may_succeed()
             && let Some((index, event)) = self.next_event(self.deadline)
         {
+            let roster = match event {
+                Event::Welcomed(_, theirs) if theirs == origin => return Ok(false),
+                Event::Welcomed(_, theirs) => {
+                    origins.insert(index, theirs);
+                    continue;
+                }
+                Event::Roster(roster) => Some(roster),
+                Event::Closed(_) => None,
+                _ => continue,
+            };
             pending.remove(&index);
-            let Event::Welcomed(_, theirs) = event else { continue };
-            if theirs == origin {
-                return Ok(false);
-            }
+            let Some((roster, theirs)) = roster.zip(origins.remove(&index)) else { continue };
             if verdict.is_none() {
                 // A hung node must not use up the time for the change that follows.
                 let now = platform::now();
                 self.deadline = now
                     + FURTHER_REPLIES_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 4);
             }
-            *verdict.get_or_insert(false) |= origin.contradicts(theirs);
+            *verdict.get_or_insert(false) |= origin.contradicts(theirs)
+                || theirs == Origin::Unnamed && roster.get(node).is_none();
         }
         verdict.ok_or_else(|| self.failure(&BTreeMap::new()))
     }
@@ -301,6 +311,29 @@ impl RosterClient {
         reasons.dedup();
         RosterError::Unavailable(reasons.join("; "))
     }
+}
+
+/// What a node has sent during a discovery.
+struct Reply<'a> {
+    id: NodeId,
+    address: &'a Address,
+    origin: Origin,
+    roster: Roster,
+}
+
+/// Returns the first roster of the prevailing cluster, with the addresses that its nodes have confirmed. Returns `None` if
+/// no cluster prevails.
+fn starting_roster(mut replies: Vec<Reply<'_>>) -> Option<Roster> {
+    if replies.iter().any(|it| it.origin.has_lineage()) {
+        let lineage =
+            Origin::prevailing(&Vec::from_iter(replies.iter().map(|it| it.origin)), None)?;
+        replies.retain(|it| !it.origin.contradicts(lineage));
+    }
+    let first = &replies.first()?.roster;
+    let confirmed = replies.iter().filter(|it| {
+        first.address(it.id).is_some() && it.roster.address(it.id) == Some(it.address)
+    });
+    Some(Roster::configured(confirmed.map(|it| (it.id, it.address.clone()))).merged(first))
 }
 
 fn reason(error: &RosterError) -> &str {

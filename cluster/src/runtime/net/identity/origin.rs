@@ -93,6 +93,17 @@ impl Origin {
         self.has_lineage() && other.has_lineage() && self != other
     }
 
+    /// Returns the lineage that a client should use, given the origins of the nodes that it reaches: the most frequent
+    /// one. A tie is resolved only in favour of the `current` choice.
+    pub(crate) fn prevailing(origins: &[Self], current: Option<Self>) -> Option<Self> {
+        let rank = |origin: Self| {
+            (origins.iter().filter(|&&it| it == origin).count(), Some(origin) == current)
+        };
+        let mut lineages = origins.iter().copied().filter(|it| it.has_lineage());
+        let best = lineages.clone().max_by_key(|&it| rank(it))?;
+        lineages.all(|it| it == best || rank(it) < rank(best)).then_some(best)
+    }
+
     /// Compares this node's origin with that of `peer`. `may_found` is the result of [`Survey::permits_founding`].
     pub(crate) fn meet(self, peer: Contact, may_found: bool) -> Meeting {
         const FOUNDER: Origin = Origin::Undecided { is_joining: false };
@@ -240,6 +251,21 @@ mod tests {
             Origin::Founded(other),
             Origin::Restored(one),
         ]
+    }
+
+    #[test]
+    fn most_frequent_lineage_prevails_and_the_current_one_wins_a_tie() {
+        let [empty, _, unnamed, one, other, third] = origins();
+        for (origins, current, expected) in [
+            (&[empty, unnamed][..], Some(one), None),
+            (&[unnamed, unnamed, one], None, Some(one)),
+            (&[one, other], None, None),
+            (&[one, other], Some(one), Some(one)),
+            (&[one, other], Some(third), None),
+            (&[other, one, other], Some(one), Some(other)),
+        ] {
+            assert_eq!(Origin::prevailing(origins, current), expected, "{origins:?}, {current:?}");
+        }
     }
 
     /// The node that accepts a connection decides first, and its welcome carries the result.

@@ -159,8 +159,7 @@ impl Reception {
                     self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));
                 let (connection, profile) =
                     (Arc::clone(connection), ClientProfile { role, is_extended });
-                let disk = self.admission.disk().filter(|_| node.is_some() || is_for_any);
-                declaration = disk.map(|it| Declaration::for_client(it.origin()));
+                declaration = self.admission.disk().map(|it| Declaration::for_client(it.origin()));
                 let Self { budgets, answers, net, .. } = self;
                 Party::Client(Session::new(connection, profile, budgets, answers, net))
             }

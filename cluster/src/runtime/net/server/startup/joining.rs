@@ -75,7 +75,7 @@ impl Setup {
         let net = self.net(protocol.pattern(), Initiator::Client);
         let peers = Vec::from_iter(roster.nodes().filter(|it| it.0 != self.here).map(|it| it.1));
         let members = self.connect_to_join(&net, &peers);
-        if !members.and_then(|it| it.rejects(own)).map_err(join_error)? {
+        if !members.and_then(|it| it.rejects(self.here, own)).map_err(join_error)? {
             return Ok(());
         }
         let found = format!("another cluster with the same name, and with the lineage {own}");
