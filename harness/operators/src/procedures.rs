@@ -49,7 +49,10 @@ pub(crate) fn perform(
         Procedure::Restart if operator.is_prone_to(Mistake::RecoverNeedlessly) => {
             recovery::recover_needlessly(operator)
         }
-        Procedure::Readdress if operator.is_careful() && !operator.may_stall => {
+        Procedure::Readdress
+            if (operator.is_careful() || operator.is_prone_to(Mistake::SwitchOn))
+                && !operator.may_stall =>
+        {
             match operator.rng.clone().fork(0).below(2) {
                 0 => restarts::readdress_all(operator, clients),
                 _ => machines::readdress(operator),

@@ -35,7 +35,7 @@ pub(super) fn of(program: Program, rng: &mut Rng) -> Vec<Card> {
     add(RemoveLost, 1, &[IN_COMMANDS, &[SwitchOn; 2]]);
     add(Swap, 1, &[IN_COMMANDS, &[WrongDirectory, FoundApart], &[SwitchOn; 3]]);
     add(Relist, 2, &[IN_COMMANDS, &[Skip, Mistype, OldCommandLine, WrongDirectory, SwitchOn]]);
-    add(Readdress, 3, &[IN_COMMANDS, IN_STARTS]);
+    add(Readdress, 3, &[IN_COMMANDS, IN_STARTS, &[SwitchOn; 2]]);
     add(Rebalance, 4, &[IN_COMMANDS, &[OldCommandLine, WrongDirectory]]);
     add(Damage, 6, &[]);
     add(Routine, 3, &[]);

@@ -57,7 +57,7 @@ pub(crate) enum Mistake {
     WrongDirectory,
     /// Runs a step on another machine, or on every machine.
     WrongMachine,
-    /// Switches on machines that were removed or declared lost, after the procedure.
+    /// Switches on machines that were removed, replaced or declared lost, after the procedure.
     SwitchOn,
     /// Runs another procedure at the same time.
     Overlap(Procedure),

@@ -53,7 +53,7 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
             }
             redis::write_through_stray(&site, host, &mut operator.rng.clone())?;
         }
-        if procedure == Procedure::Replace {
+        if matches!(procedure, Procedure::Replace | Procedure::Readdress) {
             health::check_steady(&site)
                 .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
         }

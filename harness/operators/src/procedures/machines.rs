@@ -369,8 +369,32 @@ pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
 
 /// "Change an address", to another port or to another machine.
 pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
-    let (member, changes_machine) = (pick_member(operator), operator.coin());
+    let member = pick_member(operator);
+    let changes_machine = operator.coin() || operator.is_prone_to(Mistake::SwitchOn);
     move_member(operator, member, changes_machine)
+}
+
+/// Stops a member, and puts its data on a new machine. A machine that will be switched on again keeps its directory.
+pub(super) fn change_machine(
+    operator: &Operator,
+    (id, old): (Id, HostId),
+) -> Result<HostId, Stalled> {
+    let site = &operator.site;
+    // Copying a running node's directory and starting both is a second mistake.
+    site.stop(old);
+    let disk = site.machine(old).copy(DATA).ok_or("a colleague has already taken the disk")?;
+    let new = site.new_host();
+    site.machine(new).put(DATA, Some(&disk));
+    if operator.is_prone_to(Mistake::SwitchOn) {
+        site.note(format_args!("# the directory of db-{old} is copied to db-{new}"));
+    } else {
+        site.note(format_args!("# the disk of db-{old} moves to db-{new}"));
+        site.machine(old).put(DATA, None);
+    }
+    let moved = site.host(old, |it| (std::mem::take(&mut it.copies), it.right_line.clone()));
+    site.host(new, |it| (it.copies, it.right_line) = moved);
+    site.state().members.entry(id).and_modify(|host| *host = new);
+    Ok(new)
 }
 
 /// Moves a member to a new machine, or to the next port.
@@ -382,17 +406,7 @@ pub(super) fn move_member(
     let site = operator.site.clone();
     let (before, line) = (site.address(old), site.host(old, |it| it.right_line.clone()));
     let host = if changes_machine && !line.is_empty() {
-        // Copying a running node's directory and starting both is a second mistake.
-        site.stop(old);
-        let disk = site.machine(old).copy(DATA).ok_or("a colleague has already taken the disk")?;
-        let new = site.new_host();
-        site.note(format_args!("# the disk of db-{old} moves to db-{new}"));
-        site.machine(new).put(DATA, Some(&disk));
-        site.machine(old).put(DATA, None);
-        let copies = site.host(old, |it| std::mem::take(&mut it.copies));
-        site.host(new, |it| (it.copies, it.right_line) = (copies, line.clone()));
-        site.state().members.entry(id).and_modify(|host| *host = new);
-        new
+        change_machine(operator, (id, old))?
     } else {
         operator.stop(old);
         site.host(old, |it| it.port += 1);

@@ -3,11 +3,11 @@
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
-use super::machines::{change_layout, move_member, new_member, pick_member};
+use super::machines::{change_layout, change_machine, move_member, new_member, pick_member};
 use crate::clients::{self, Clients, TTL};
 use crate::faults::short_or_long;
 use crate::operator::{EARLIER_CLUSTER, Operator, Stalled};
-use crate::plan::Rarity;
+use crate::plan::{Mistake, Rarity};
 use crate::program::Program;
 use crate::site::{DATA, SECOND};
 
@@ -57,18 +57,24 @@ fn start_with_seeds(operator: &mut Operator) -> Result<(), Stalled> {
     site.members().into_values().try_for_each(|host| operator.await_ready(host))
 }
 
-/// "Change an address", for all nodes at once. They may return from addresses to which they have moved one at a time.
+/// "Change an address", for most nodes at once. They may return from addresses to which they have moved one at a time.
 pub(super) fn readdress_all(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
-    let site = operator.site.clone();
-    let returns = operator.coin();
+    let (site, changes_machines) = (operator.site.clone(), operator.is_prone_to(Mistake::SwitchOn));
+    let returns = operator.coin() && !changes_machines;
     for member in site.members().into_iter().filter(|_| returns) {
         move_member(operator, member, false)?;
         sleep(SECOND);
     }
     clients.stop();
-    for host in site.members().into_values() {
-        site.stop(host);
-        site.host(host, |it| it.port = if returns { it.port - 1 } else { it.port + 1 });
+    site.members().into_values().for_each(|host| _ = site.stop(host));
+    // The old machines are most dangerous as a majority of their list. They can still reach the node that stays.
+    let staying = changes_machines.then(|| pick_member(operator).0);
+    for (id, host) in site.members().into_iter().filter(|it| Some(it.0) != staying) {
+        if changes_machines {
+            change_machine(operator, (id, host))?;
+        } else {
+            site.host(host, |it| it.port = if returns { it.port - 1 } else { it.port + 1 });
+        }
     }
     site.members().into_iter().for_each(|(id, host)| operator.start(host, &site.listing_line(id)));
     clients.start();
