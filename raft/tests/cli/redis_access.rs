@@ -110,8 +110,9 @@ fn redis_cli_connects_with_tls_and_sees_a_renewed_certificate() {
     ping("wrong", "NOAUTH");
     fs::write(authority.path("redis.pem"), "truncated").expect("write");
     ping("sesame", "PONG");
+    // An expired certificate does not replace a valid one either.
     renew(&authority, 2020);
-    ping("sesame", "certificate verify failed");
+    ping("sesame", "PONG");
 }
 
 #[test]
