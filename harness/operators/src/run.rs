@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::Rng;
-use machines::World;
+use machines::{Tree, World};
 use platform::thread::{JoinHandle, sleep};
 
 use crate::clients::{self, Clients};
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::operator::Operator;
 use crate::plan::{Mistake, Plan, Procedure, Step};
 use crate::report::Report;
-use crate::site::{DATA, GLANCE, SECOND, Site};
+use crate::site::{DATA, GLANCE, HostId, SECOND, Site};
 use crate::situation::Bystander;
 use crate::{acceptance, faults, floods, health, procedures, repair};
 
@@ -91,6 +91,9 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     let is_overtaken = founder.is_hasty && plan.rarity.is_none() && founder.rng.below(3) == 0;
     let found = if is_overtaken { procedures::found_and_add } else { procedures::found };
     found(&mut founder).map_err(stalled)?;
+    if !founder.is_hasty {
+        check_lineage(site)?;
+    }
     for step in &plan.steps {
         for step in [*step].into_iter().chain(step.second_chance()) {
             if !step.is_hasty {
@@ -106,6 +109,19 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     clients.stop();
     clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))?;
     acceptance::perform(site, Rng::from_seed(plan.seed).fork(ACCEPTANCE_STREAM))
+}
+
+/// Checks that a new cluster gets its lineage promptly. Until then, clients cannot tell it from another cluster.
+fn check_lineage(site: &Site) -> Result<(), Failure> {
+    sleep(SECOND / 4);
+    let is_named = |&host: &HostId| match site.machine(host).copy(&format!("{DATA}/origin")) {
+        Some(Tree::File(text)) => text.trim_ascii().iter().all(u8::is_ascii_hexdigit),
+        _ => false,
+    };
+    match site.members().into_values().find(|host| !is_named(host)) {
+        Some(host) => Err(Failure::new("a new cluster has no lineage", format!("on db-{host}"))),
+        None => Ok(()),
+    }
 }
 
 fn stalled(reason: String) -> Failure {

@@ -53,6 +53,8 @@ pub(crate) struct Host {
     pub(crate) is_outlived: bool,
     /// Whether the machine was lost as the only voter of its cluster.
     pub(crate) was_sole_voter: bool,
+    /// Whether another machine has continued with a copy of this machine's directory.
+    pub(crate) is_copied: bool,
     pub(crate) process: Option<Process>,
     restart_at: Duration,
     /// The last words of the node, if it exited with an error since the operator last started it.
@@ -511,6 +513,7 @@ impl Host {
             is_lost: false,
             is_outlived: false,
             was_sole_voter: false,
+            is_copied: false,
             process: None,
             restart_at: Duration::ZERO,
             refusal: None,

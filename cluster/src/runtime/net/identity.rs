@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod boot;
 pub(crate) mod data_dir;
+pub(crate) mod declaration;
 pub(crate) mod disk;
 pub mod lineage;
 pub(crate) mod marks;

@@ -58,7 +58,9 @@ pub(crate) fn switch_on(operator: &mut Operator, procedure: Procedure) -> Result
                 .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
         }
     }
-    if rounds == [false] || rounds.len() == 2 && operator.coin() {
+    // A node that has met an old copy would take the current one for old.
+    let has_met_copy = retired.iter().any(|&host| site.host(host, |it| it.is_copied));
+    if rounds == [false] && !has_met_copy || rounds.len() == 2 && operator.coin() {
         add_again(operator, retired[0], rounds.len() == 2);
     }
     Ok(())

@@ -374,19 +374,18 @@ pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
     move_member(operator, member, changes_machine)
 }
 
-/// Stops a member, and puts its data on a new machine. A machine that will be switched on again keeps its directory.
+/// Puts the data of a stopped member on a new machine. A machine that will be switched on again keeps its directory.
 pub(super) fn change_machine(
     operator: &Operator,
     (id, old): (Id, HostId),
 ) -> Result<HostId, Stalled> {
     let site = &operator.site;
-    // Copying a running node's directory and starting both is a second mistake.
-    site.stop(old);
     let disk = site.machine(old).copy(DATA).ok_or("a colleague has already taken the disk")?;
     let new = site.new_host();
     site.machine(new).put(DATA, Some(&disk));
     if operator.is_prone_to(Mistake::SwitchOn) {
         site.note(format_args!("# the directory of db-{old} is copied to db-{new}"));
+        site.host(old, |it| it.is_copied = true);
     } else {
         site.note(format_args!("# the disk of db-{old} moves to db-{new}"));
         site.machine(old).put(DATA, None);
@@ -406,6 +405,8 @@ pub(super) fn move_member(
     let site = operator.site.clone();
     let (before, line) = (site.address(old), site.host(old, |it| it.right_line.clone()));
     let host = if changes_machine && !line.is_empty() {
+        // Copying a running node's directory and starting both is a second mistake.
+        site.stop(old);
         change_machine(operator, (id, old))?
     } else {
         operator.stop(old);

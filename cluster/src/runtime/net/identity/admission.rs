@@ -9,11 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::boot::{BootId, KnownBoots};
 use super::data_dir::DataDirError;
+use super::declaration::{Declaration, LINEAGE, RECONFIGURED, SKIPPED};
 use super::disk::Disk;
 use super::lineage::Lineage;
 use super::marks::Mark;
@@ -23,16 +21,8 @@ use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::runtime::lock;
 use crate::runtime::store::OpenError;
-use crate::{InvalidConfig, Members, NODES_SETTING, NodeId, Settings};
+use crate::{InvalidConfig, Members, NODES_SETTING, NodeId};
 
-/// The maximum length of a value. Longer values are truncated and suffixed with a hash, so that a declaration fits into
-/// the first frame.
-const VALUE_MAX: usize = 96;
-/// The maximum size of the settings in the first frame, in bytes.
-const SETTINGS_MAX: usize = 560;
-/// The name under which a declaration has the lineage of a founded cluster. Earlier releases ignore a setting that they
-/// do not know, but would refuse a further field.
-const LINEAGE: &str = "@lineage";
 /// The advice for a node whose lineage differs from that of the majority.
 const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the same name, so put the right one back, \
     or move it away and start the node with `--join`. If the other nodes have started empty instead, keep this \
@@ -41,59 +31,11 @@ const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the s
 const OTHER_RESTORE: &str = "the nodes come from different restores. If each was restored from the file, keep one, and \
     restore the others into empty directories with its `--lineage`. If the others serve, put the right directory back, or \
     move it away and start the node with `--join`";
-/// The name under which a declaration has the summary of the skipped entries, if there are any.
-const SKIPPED: &str = "@skip";
 /// The advice for a node whose skipped entries differ from those of the majority.
 const OTHER_SKIPS: &str = "keep this directory, and complete \"A command that no node can read\" in the manual on every \
     node, including spares. Only if the other nodes serve, you can instead replace this node as after a lost disk";
-/// The name that a declaration has if the sender [has stored its voters](crate::Node::has_stored_voters).
-const RECONFIGURED: &str = "@voters";
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
 const MISMATCH_LASTS: Duration = Duration::from_secs(5);
-
-/// The part of a hello or a welcome that only nodes send.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Declaration {
-    settings: Vec<(String, String)>,
-    /// The sender's latest mark, if it has a directory.
-    pub(crate) own: Option<Mark>,
-    /// The marks that the sender has stored for the receiver.
-    yours: Vec<Mark>,
-    ancestry: Ancestry,
-}
-
-impl Declaration {
-    /// Returns the declaration for a client, which compares only the origin.
-    pub(crate) fn for_client(origin: Origin) -> Self {
-        let settings =
-            Vec::from_iter(origin.founded().map(|it| (LINEAGE.to_owned(), it.to_string())));
-        Self { settings, own: None, yours: Vec::new(), ancestry: origin.ancestry() }
-    }
-
-    /// Returns `true` if a hello must not omit this declaration. An earlier release would mistake a restored node for a
-    /// later boot of its own peer.
-    pub(crate) fn is_required(&self) -> bool {
-        matches!(self.ancestry, Ancestry::Restored(_))
-    }
-
-    fn setting(&self, name: &str) -> Option<&str> {
-        self.settings.iter().find(|setting| setting.0 == name).map(|setting| &*setting.1)
-    }
-
-    /// Returns `true` if the sender has a directory, and accepts lineages and rosters on every connection.
-    pub(crate) fn is_current(&self) -> bool {
-        self.setting(LINEAGE).is_some()
-    }
-
-    /// Returns `true` if the sender has no data, and has met no peer.
-    pub(crate) fn is_undecided(&self) -> bool {
-        matches!(self.ancestry, Ancestry::Undecided { .. })
-    }
-
-    pub(crate) fn origin(&self) -> Origin {
-        Origin::from_parts(self.ancestry, self.setting(LINEAGE).and_then(|text| text.parse().ok()))
-    }
-}
 
 /// A fact about a node's own disk that a peer has revealed.
 pub(crate) enum Finding {
@@ -113,6 +55,8 @@ pub(crate) struct Admission {
     report: Box<dyn Fn(Finding) + Send + Sync>,
     state: Mutex<State>,
     has_differed: AtomicBool,
+    /// Whether the survey has a new answer.
+    is_answered: AtomicBool,
     planted: Planted,
 }
 
@@ -135,33 +79,6 @@ enum Subject {
     Skips,
 }
 
-/// Returns the settings in the form used in a declaration.
-///
-/// # Errors
-/// Fails if the settings do not fit into the first frame.
-pub(crate) fn declared(
-    settings: &Settings,
-    is_empty: bool,
-) -> Result<Vec<(&'static str, String)>, InvalidConfig> {
-    let shorten = |value: &str| match (0..=VALUE_MAX).rev().find(|&at| value.is_char_boundary(at)) {
-        Some(at) if at < value.len() => {
-            format!("{}… {:x}", &value[..at], xxh3_64(value.as_bytes()))
-        }
-        _ => value.to_owned(),
-    };
-    let declared: Vec<_> =
-        settings.compared(is_empty).map(|(name, it)| (name, shorten(it))).collect();
-    let bytes: usize = declared.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
-    if bytes > SETTINGS_MAX {
-        return Err(InvalidConfig::new(
-            "settings",
-            format_args!("{bytes} bytes"),
-            format!("at most {SETTINGS_MAX}"),
-        ));
-    }
-    Ok(declared)
-}
-
 impl Admission {
     /// Creates the checks for node `here`. `report` is called before the peer that caused a finding is accepted.
     pub(crate) fn new(
@@ -179,6 +96,7 @@ impl Admission {
             report: Box::new(report),
             state: Mutex::default(),
             has_differed: AtomicBool::new(false),
+            is_answered: AtomicBool::new(false),
             planted,
         }
     }
@@ -236,15 +154,10 @@ impl Admission {
         // The marks of another lineage would make this node consider its own disk an old copy.
         self.compare_origins(peer, theirs, members)?;
         match (&self.disk, theirs) {
-            (Some(disk), Some(Declaration { own: Some(own), yours, .. }))
+            (Some(disk), Some(Declaration { own: Some(_), yours, .. }))
                 if !self.planted.is(Bug::ForgetsDisks) =>
             {
                 self.judge_own_disk(disk, peer, yours)?;
-                // A copy that runs alongside the original node must not take over the original's connection.
-                // A copy without the journal is another disk, although it continues the same incarnations.
-                let known =
-                    disk.marks_of(peer).pop().filter(|&it| own.is_among(&[it]) == Some(true));
-                known.map_or(Ok(()), |known| boot.check_not_twin(peer, known.boot))?;
             }
             _ => lock(&self.state).boots.observe(peer, boot)?,
         }
@@ -258,6 +171,19 @@ impl Admission {
         state.has_matched |= !theirs.is_some_and(Declaration::is_undecided);
         state.mismatches.remove(&peer);
         Ok(())
+    }
+
+    /// Refuses an admitted `peer` if another copy of its directory has started as often, and has met this node first.
+    pub(crate) fn check_not_twin(
+        &self,
+        peer: NodeId,
+        theirs: Option<&Declaration>,
+    ) -> Result<(), Refused> {
+        let disk = self.disk.as_ref().filter(|_| !self.planted.is(Bug::ForgetsDisks));
+        let Some((disk, own)) = disk.zip(theirs.and_then(|it| it.own)) else { return Ok(()) };
+        // A copy without the journal is another disk, although it continues the same incarnations.
+        let known = disk.marks_of(peer).pop().filter(|&it| own.is_among(&[it]) == Some(true));
+        known.map_or(Ok(()), |known| own.boot.check_not_twin(peer, known.boot))
     }
 
     /// Returns the declaration for a forgotten or lost `peer`, which must read the roster before it is refused. The
@@ -292,6 +218,12 @@ impl Admission {
         for (name, own) in lock(&self.settings).iter() {
             let Some(value) = theirs.setting(name) else { continue };
             if value != own && (*name != NODES_SETTING || self.compares_lists(theirs)) {
+                // A majority of old copies that agree on the setting would otherwise serve as a second cluster.
+                if let Some(disk) = self.disk.as_ref().filter(|it| it.is_behind(&theirs.yours))
+                    && !disk.origin().contradicts(theirs.origin())
+                {
+                    self.judge_own_disk(disk, peer, &theirs.yours)?;
+                }
                 let has_data = theirs.is_current() && !theirs.is_undecided();
                 if has_data && !self.planted.is(Bug::FoundsWithOtherSettings) {
                     self.note_answer(peer, Answer::Objects);
@@ -436,6 +368,12 @@ impl Admission {
     /// Records the outcome of an attempt to connect to `peer`.
     pub(crate) fn note_answer(&self, peer: NodeId, answer: Answer) {
         lock(&self.state).survey.note(peer, answer);
+        self.is_answered.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if an answer has been noted since the last call. This takes no lock.
+    pub(crate) fn take_answered(&self) -> bool {
+        self.is_answered.swap(false, Ordering::Relaxed)
     }
 
     /// Returns `true` if `peer` has refused this node on behalf of an existing cluster, and has not accepted it since.
@@ -621,14 +559,5 @@ mod tests {
                 assert!(!admission.is_double(peer, Some(&theirs), None));
             }
         }
-    }
-
-    #[test]
-    fn settings_up_to_the_limits_are_declared_verbatim() {
-        // Each setting takes 80 bytes, including two length prefixes.
-        let full = (0..6).fold(Settings::new(), |it, _| it.with("name", "x".repeat(74)));
-        let with = |len| declared(&full.clone().with("last", "x".repeat(len)), false);
-        assert_eq!(with(74).unwrap()[6], ("last", "x".repeat(74)));
-        assert_eq!(with(75).unwrap_err().value, "561 bytes");
     }
 }

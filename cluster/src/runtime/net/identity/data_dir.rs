@@ -126,8 +126,8 @@ impl DataDir {
                 expected += "; if the restore was wrong, empty it and repeat the restore";
             } else if (&own.cluster, &own.pattern) == (&before.cluster, &before.pattern) {
                 expected += &format!(
-                    "; to reuse the directory, first run `members forget {0}`, with {0} running if the majority needs \
-                         it, and then empty it",
+                    "; if it is a copy, empty it; to reuse the original, first run `members forget {0}`, with {0} \
+                     running if the majority needs it, and then empty it",
                     before.node
                 );
             }

@@ -174,6 +174,11 @@ impl Disk {
         state.is_dirty |= state.identity.observe(peer, mark);
     }
 
+    /// Returns `true` if `marks` show a later state of this disk.
+    pub(crate) fn is_behind(&self, marks: &[Mark]) -> bool {
+        lock(&self.state).identity.is_behind(marks)
+    }
+
     /// Returns `true` if this disk replaces a lost disk, given the `marks` that `peer` has stored for this node.
     ///
     /// # Errors

@@ -133,7 +133,7 @@ impl Identity {
     pub(crate) fn judge(&self, marks: &[Mark], may_return: bool) -> Verdict {
         let Some(current) = marks.last() else { return Verdict::Current };
         match marks.iter().find(|mark| mark.disk == self.disk) {
-            Some(mark) if !self.has_reached(mark) => Verdict::Stale("a later state of it"),
+            Some(_) if self.is_behind(marks) => Verdict::Stale("a later state of it"),
             Some(_) if current.disk != self.disk && !may_return => {
                 Verdict::Stale("this node run in another directory since")
             }
@@ -141,6 +141,11 @@ impl Identity {
             Some(_) if marks.len() == 1 || !self.began_empty => Verdict::Current,
             Some(_) | None => Verdict::Replacement,
         }
+    }
+
+    /// Returns `true` if `marks` show a later state of this very disk.
+    pub(crate) fn is_behind(&self, marks: &[Mark]) -> bool {
+        marks.iter().any(|mark| mark.disk == self.disk && !self.has_reached(mark))
     }
 
     /// Returns whether the history includes `mark`.

@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use super::roster_task::RosterTask;
 use crate::NodeId;
-use crate::net::identity::admission::{Admission, Declaration};
+use crate::net::identity::admission::Admission;
+use crate::net::identity::declaration::Declaration;
 use crate::net::identity::lineage::Lineage;
 use crate::net::identity::marks::Mark;
 use crate::net::identity::origin::Answer;
@@ -184,6 +185,7 @@ impl ConnectorEvents for PeerLink {
         self.is_outdated.store(extension.is_none(), Ordering::Relaxed);
         let theirs = extension.and_then(|it| it.declaration);
         self.admission.admit(self.to, welcome.boot_id, theirs.as_ref(), None)?;
+        self.admission.check_not_twin(self.to, theirs.as_ref())?;
         let is_current = theirs.as_ref().is_some_and(Declaration::is_current);
         self.admission
             .note_answer(self.to, if is_current { Answer::Current } else { Answer::Outdated });

@@ -13,8 +13,9 @@ use super::roster_task::RosterTask;
 use super::session::{ClientBudgets, ClientProfile, Session};
 use super::unlisted::UnlistedPeers;
 use super::unsent::Unsent;
-use crate::net::identity::admission::{Admission, Declaration};
+use crate::net::identity::admission::Admission;
 use crate::net::identity::boot::{BootId, Initiator};
+use crate::net::identity::declaration::Declaration;
 use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::transport::connection::Connection;
@@ -116,7 +117,10 @@ impl Reception {
                     if let Some(theirs) = theirs.as_ref().filter(|_| is_current)
                         && let Err(refusal) = self.admission.compare_settings(id, theirs)
                     {
-                        welcome(self.admission.declare(id))?;
+                        // The marks that an old copy has stored could stop a current node.
+                        if refusal.reason != Reason::Incarnation {
+                            welcome(self.admission.declare(id))?;
+                        }
                         return Err(refusal.into());
                     }
                     // An empty node or a replaced machine at a former address would displace the node at the listed
@@ -138,6 +142,11 @@ impl Reception {
                         return Err(Refused::new(Reason::Stranger, detail).into());
                     }
                     self.admission.admit(id, boot_id, theirs.as_ref(), Some(members))?;
+                    // The marks in the welcome stop the second copy, which could otherwise serve with further copies.
+                    if let Err(refusal) = self.admission.check_not_twin(id, theirs.as_ref()) {
+                        welcome(self.admission.declare(id))?;
+                        return Err(refusal.into());
+                    }
                     link.inspect(|link| link.note_inbound(connection));
                     declaration = theirs.and_then(|_| self.admission.declare(id));
                 }

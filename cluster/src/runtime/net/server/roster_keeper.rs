@@ -11,7 +11,7 @@ use platform::thread::JoinHandle;
 use super::hosted::Protocol;
 use super::roster_task::RosterTask;
 use super::state::ServerState;
-use crate::net::identity::admission::declared;
+use crate::net::identity::declaration::declared;
 use crate::net::logging;
 use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::change::{ChangeReply, RosterChange};

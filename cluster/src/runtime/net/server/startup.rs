@@ -22,9 +22,9 @@ use super::unlisted::CallerCheck;
 use crate::net::address::{self, Address, Resolve};
 use crate::net::error::StartError;
 use crate::net::id::{ClusterId, Incarnation};
-use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::data_dir::{self, DataDir, DataDirError, Owner};
+use crate::net::identity::declaration;
 use crate::net::identity::disk::{self, Disk};
 use crate::net::identity::origin::Origin;
 use crate::net::identity::{lineage, skips, voters};
@@ -233,7 +233,7 @@ impl Setup {
         self.settings = protocol.settings(&members).and(self.settings);
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !is_late && !file.changes.has_changes();
-        let declared = admission::declared(&self.settings, may_found)?;
+        let declared = declaration::declared(&self.settings, may_found)?;
         Ok(Startup {
             setup: self,
             protocol,

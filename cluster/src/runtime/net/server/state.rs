@@ -10,6 +10,7 @@ use super::hosted::Inbox;
 use super::peer_table::PeerTable;
 use super::promotion::Promotion;
 use crate::net::identity::admission::Admission;
+use crate::net::identity::data_dir::DataDirError;
 use crate::net::transport::context::NetContext;
 use crate::runtime::oneshot;
 use crate::runtime::threads::mailbox::Control;
@@ -56,6 +57,17 @@ impl ServerState {
     pub(crate) fn mismatch(&self) -> Option<InvalidConfig> {
         let closed = self.peers.latest().links().filter(|(_, link)| !link.is_open());
         self.admission.outvoted(&Vec::from_iter(closed.map(|(id, _)| id)), self.majority())
+    }
+
+    /// Creates the cluster's lineage if that is this node's task, and sends the lineage to the peers that may lack it.
+    pub(crate) fn name_cluster(&self) -> Result<(), DataDirError> {
+        let peers = self.peers.latest();
+        if !peers.roster.is_forgotten(self.here)
+            && let Some(lineage) = self.admission.name_cluster(&peers.members)?
+        {
+            peers.links().for_each(|(_, link)| link.announce_lineage(lineage));
+        }
+        Ok(())
     }
 
     /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.

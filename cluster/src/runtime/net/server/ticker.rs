@@ -84,11 +84,5 @@ fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
     if let Some(mark) = disk.save()? {
         server.peers.latest().links().for_each(|(_, link)| link.announce(mark));
     }
-    let peers = server.peers.latest();
-    if !peers.roster.is_forgotten(server.here)
-        && let Some(lineage) = server.admission.name_cluster(&peers.members)?
-    {
-        peers.links().for_each(|(_, link)| link.announce_lineage(lineage));
-    }
-    Ok(())
+    server.name_cluster()
 }

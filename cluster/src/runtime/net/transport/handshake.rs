@@ -7,8 +7,8 @@ use super::connection::{Connection, PushOutcome};
 use super::frame::{self, Kind};
 use crate::NodeId;
 use crate::net::id::ClusterId;
-use crate::net::identity::admission::Declaration;
 use crate::net::identity::boot::{BootId, Initiator};
+use crate::net::identity::declaration::Declaration;
 use crate::net::limits::GREETING_MAX;
 use crate::net::refusal::{Reason, Refused};
 
