@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 
@@ -27,6 +28,10 @@ const GAUGE_REQUESTS_MAX: u64 = 1024;
 
 /// The reason for not using a node whose lineage does not [prevail](Origin::prevailing).
 pub(crate) const OTHER_CLUSTER: &str = "the addresses lead to different clusters with the same name: check them, or stop the other cluster";
+
+/// The longest time that a new client waits for addresses that the replying nodes [disown](Roster::disowns), unless
+/// those nodes are a majority.
+pub(crate) const DISOWNED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a channel reports to its table.
 pub(crate) enum Report<'a> {
@@ -95,7 +100,12 @@ impl<N: NetNode> Channel<N> {
 
     /// Returns `true` if the node has sent its roster, but has not been admitted.
     pub(crate) fn is_waiting(&self) -> bool {
-        lock(&self.greeted).as_ref().is_some_and(|it| it.roster.is_some())
+        self.is_waiting_with(|_| true)
+    }
+
+    /// Returns `true` if the node is waiting, and its roster satisfies `predicate`.
+    pub(crate) fn is_waiting_with(&self, predicate: impl FnOnce(&Roster) -> bool) -> bool {
+        lock(&self.greeted).as_ref().and_then(|it| it.roster.as_ref()).is_some_and(predicate)
     }
 
     /// Passes the roster of a waiting node to `learn`, and opens the channel if that returns `true`.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use platform::net::Event;
 
-use super::channel::{Channel, Report};
+use super::channel::{Channel, DISOWNED_TIMEOUT, Report};
 use crate::net::address::Address;
 use crate::net::identity::disk::Disk;
 use crate::net::identity::origin::Origin;
@@ -129,6 +129,18 @@ impl<N: NetNode> ChannelTable<N> {
         }
     }
 
+    /// Returns how long the client waits for further nodes after the first reply, before it selects a cluster.
+    fn survey_timeout(&self) -> Duration {
+        let Channels { roster, members, channels } = self.latest();
+        let nodes =
+            members.iter().zip(channels).filter_map(|(id, it)| Some((it, roster.address(id)?)));
+        let mut silent = nodes.clone().filter(|it| it.0.is_connecting() && !it.0.is_waiting());
+        let is_disowned = |other| {
+            nodes.clone().any(|(it, at)| it.is_waiting_with(|roster| roster.disowns(at, other)))
+        };
+        if silent.any(|it| is_disowned(it.1)) { DISOWNED_TIMEOUT } else { BYPASS_AFTER }
+    }
+
     pub(crate) fn latest(&self) -> &Channels<N> {
         self.versions.latest()
     }
@@ -180,14 +192,14 @@ pub(crate) struct ClientHandler<N: NetNode> {
     version: usize,
     /// The time for bypassing the nodes of that version that have not connected, or `None` once that is done.
     bypass_at: Option<Instant>,
-    /// The latest time for selecting a cluster, once a node has replied.
-    survey_until: Option<Instant>,
+    /// The time of the first reply.
+    replied_at: Option<Instant>,
 }
 
 impl<N: NetNode> ClientHandler<N> {
     pub(crate) fn new(table: Arc<ChannelTable<N>>) -> Self {
         let connectors = Connectors::new(&table.net);
-        Self { connectors, table, version: 0, bypass_at: None, survey_until: None }
+        Self { connectors, table, version: 0, bypass_at: None, replied_at: None }
     }
 
     fn follow_table(&mut self) {
@@ -211,7 +223,7 @@ impl<N: NetNode> ClientHandler<N> {
         {
             return None;
         }
-        let until = *self.survey_until.get_or_insert(now + BYPASS_AFTER);
+        let until = *self.replied_at.get_or_insert(now) + table.survey_timeout();
         if until > now {
             return Some(until);
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-use super::channel::OTHER_CLUSTER;
+use super::channel::{DISOWNED_TIMEOUT, OTHER_CLUSTER};
 use crate::contract::time::after;
 use crate::net::address::Address;
 use crate::net::identity::origin::Origin;
@@ -31,7 +31,7 @@ use crate::{Access, NodeId};
 const POLL: Duration = Duration::from_millis(20);
 /// The longest time that a comparison of lineages waits for the other nodes after the first reply.
 const FURTHER_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest time that a discovery waits for further nodes after the first roster.
+/// The usual time that a discovery waits for further nodes after a roster.
 const UNLISTED_TIMEOUT: Duration = Duration::from_millis(250);
 /// The interval at which a waiting client checks for its cancellation.
 const CANCEL_POLL: Duration = Duration::from_millis(250);
@@ -104,6 +104,7 @@ impl RosterClient {
     pub(crate) fn discover(mut self, addresses: &[Address]) -> Result<Roster, RosterError> {
         let (mut welcomes, mut replies) = (BTreeMap::new(), Vec::new());
         let mut pending = BTreeSet::from_iter(0..addresses.len());
+        let deadline = self.deadline;
         while (replies.is_empty() || !pending.is_empty())
             && self.may_succeed()
             && let Some((index, event)) = self.next_event(self.deadline)
@@ -117,8 +118,9 @@ impl RosterClient {
                     if replies.is_empty() && is_listed(&index) && pending.iter().all(is_listed) {
                         return Ok(roster);
                     }
-                    self.deadline = self.deadline.min(platform::now() + UNLISTED_TIMEOUT);
                     replies.push(Reply { id, address: &addresses[index], origin, roster });
+                    let silent = Vec::from_iter(pending.iter().map(|&it| &addresses[it]));
+                    self.deadline = deadline.min(platform::now() + patience(&replies, &silent));
                 }
                 Event::Closed(_) => _ = pending.remove(&index),
                 _ => {}
@@ -319,6 +321,16 @@ struct Reply<'a> {
     address: &'a Address,
     origin: Origin,
     roster: Roster,
+}
+
+/// Returns how long a discovery waits for the `silent` addresses.
+fn patience(replies: &[Reply<'_>], silent: &[&Address]) -> Duration {
+    let may_lose = |reply: &Reply<'_>| {
+        let agreeing = replies.iter().filter(|it| it.origin == reply.origin).count();
+        2 * agreeing <= replies.len() + silent.len()
+            && silent.iter().any(|other| reply.roster.disowns(reply.address, other))
+    };
+    if replies.iter().any(may_lose) { DISOWNED_TIMEOUT } else { UNLISTED_TIMEOUT }
 }
 
 /// Returns the first roster of the prevailing cluster, with the addresses that its nodes have confirmed. Returns `None` if

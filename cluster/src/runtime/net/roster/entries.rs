@@ -72,6 +72,13 @@ impl Roster {
         self.get(id).filter(|entry| !entry.is_forgotten).map(|entry| &entry.address)
     }
 
+    /// Returns `true` if the roster has the address `sender`, but has no record of the address `other`. A client that was
+    /// given both may have addresses of two clusters. A client behind a proxy finds neither.
+    pub(crate) fn disowns(&self, sender: &Address, other: &Address) -> bool {
+        let has = |address: &Address| self.0.values().any(|entry| entry.address == *address);
+        has(sender) && !has(other)
+    }
+
     pub(crate) fn is_forgotten(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|entry| entry.is_forgotten)
     }
