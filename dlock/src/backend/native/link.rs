@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::call::{Attempt, CallError, Caller, Operation, Prepared, RetryDecision};
 use cluster::net::Remote;
-use cluster::{Extended, NodeId, TooLong};
+use cluster::{Extended, NodeId, Port, TooLong};
 use dlock_client::backend::{Call, Error, ErrorKind};
 use dlock_client::internal::REQUEST_TIMEOUT;
 
@@ -61,7 +61,21 @@ impl Link {
         if self.is_enabled().await? {
             return Ok(());
         }
-        self.send(RecordRequest::Enable { probed: self.probe().await? }, done).await
+        let probed = self.probe().await?;
+        let silent = self.caller.members().iter().filter(|node| !probed.contains(node));
+        let obstacles = silent.map(|&node| {
+            format!(
+                "; {node} {}",
+                self.port.obstacle(node).unwrap_or_else(|| "does not reply".to_owned())
+            )
+        });
+        let message = format!("{}{}", Refusal::NotEnabled, String::from_iter(obstacles));
+        match self.send(RecordRequest::Enable { probed }, done).await {
+            Err(error) if error == refused(&Refusal::NotEnabled) => {
+                Err(Error::new(error.kind(), message))
+            }
+            result => result,
+        }
     }
 
     /// Returns the nodes that reply. Fails if one runs an earlier release.
