@@ -11,11 +11,13 @@ pub(crate) const READER: &str = "dashboard";
 pub(crate) const WRITER: &str = "app";
 pub(crate) const ADMIN: &str = "ops";
 
+const AUTHORITY_PATH: &str = "/ca.pem";
+
 static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::with_fixed_lengths);
 
 /// Returns the paths of the authority, the certificate and the key for `name`, after putting them on `machine`.
 pub(crate) fn provide(machine: &Machine, name: &str) -> [String; 3] {
-    let paths = ["/ca.pem".to_owned(), format!("/{name}.pem"), format!("/{name}.key")];
+    let paths = [AUTHORITY_PATH.to_owned(), format!("/{name}.pem"), format!("/{name}.key")];
     if machine.copy(&paths[1]).is_none() {
         machine.put(&paths[0], Some(&Tree::File(AUTHORITY.pem().into())));
         issue(name).iter().for_each(|(path, file)| machine.put(path, Some(file)));
@@ -28,6 +30,11 @@ pub(crate) fn provide_foreign(machine: &Machine, name: &str) {
     issue_by(&Authority::with_fixed_lengths(), name)
         .iter()
         .for_each(|(path, file)| machine.put(path, Some(file)));
+}
+
+/// Returns the path of the authority's file, and the certificate of another authority.
+pub(crate) fn foreign_authority() -> (String, Tree) {
+    (AUTHORITY_PATH.to_owned(), Tree::File(Authority::with_fixed_lengths().pem().into()))
 }
 
 /// Returns a new certificate and its key, with their paths.

@@ -137,6 +137,13 @@ pub(super) fn stale(error: &str) {
     warn!(target: "cluster::net", %error, "reload failed: still using the earlier certificates");
 }
 
+/// Logs that a node starts with a certificate that it would itself refuse.
+#[cfg(feature = "tls")]
+pub(super) fn unacceptable(certificate: &Path, flaw: &str) {
+    let certificate = certificate.display();
+    warn!(target: "cluster::net", %certificate, flaw, "peers and clients may refuse this certificate");
+}
+
 /// Logs that a certificate expires in `days` days. The value is 0 for an expired certificate.
 #[cfg(feature = "tls")]
 pub(super) fn expiring(certificate: &Path, days: u64) {

@@ -97,6 +97,18 @@ pub(super) fn check_namesake(tester: &mut Tester) -> Outcome {
     judge("status", status(format!("98={address},{entries}")), code, &["different clusters"])?;
     let tie = format!("{address},{}", site.address(tester.any_member().1));
     judge("status", status(tie), 77, &["different clusters"])?;
+    site.note("# the members reply half a second after the other cluster");
+    let processes =
+        site.members().into_values().map(|host| site.host(host, |it| it.process.clone()));
+    let processes = Vec::from_iter(processes.flatten());
+    processes.iter().for_each(|it| it.set_frozen(true));
+    let clients = [format!("{address},{}", site.contacts(0)), format!("98={address},{entries}")]
+        .map(|contacts| site.spawn_client("status", &contacts));
+    platform::thread::sleep(SECOND / 2);
+    processes.iter().for_each(|it| it.set_frozen(false));
+    let [by_seeds, by_ids] = clients.map(|it| wait(&it).output);
+    ensure!(!by_seeds.contains("n98"), "`status` prints {by_seeds:?}");
+    ensure!(by_ids.contains("different clusters"), "`status` prints {by_ids:?}");
     namesake.kill();
     Ok(())
 }
@@ -151,18 +163,24 @@ pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
     check_foreign_certificate(tester)
 }
 
-/// Renews a node's certificate with that of another node. The node must keep its own.
-fn check_wrong_renewal(tester: &Tester, id: Id, host: HostId) -> Outcome {
+/// Gives a node the certificate of another node, or another authority. The node must keep its credentials.
+fn check_wrong_renewal(tester: &mut Tester, id: Id, host: HostId) -> Outcome {
     let machine = tester.site.machine(host);
-    let own = ["pem", "key"].map(|suffix| format!("/n{id}.{CLUSTER}.{suffix}"));
-    let intact = own.each_ref().map(|path| machine.copy(path));
-    tester.site.note(format_args!("# db-{host} receives the certificate of n98"));
-    let wrong = crate::certificates::issue(&format!("n98.{CLUSTER}"));
-    own.iter().zip(&wrong).for_each(|(path, (_, file))| machine.put(path, Some(file)));
+    let wrong = if tester.rng.below(2) == 0 {
+        tester.site.note(format_args!("# db-{host} receives the certificate of n98"));
+        let own = ["pem", "key"].map(|suffix| format!("/n{id}.{CLUSTER}.{suffix}"));
+        let files = crate::certificates::issue(&format!("n98.{CLUSTER}")).map(|it| it.1);
+        Vec::from_iter(own.into_iter().zip(files))
+    } else {
+        tester.site.note(format_args!("# a new authority overwrites the old one on db-{host}"));
+        vec![crate::certificates::foreign_authority()]
+    };
+    let intact = Vec::from_iter(wrong.iter().map(|(path, _)| (path, machine.copy(path))));
+    wrong.iter().for_each(|(path, file)| machine.put(path, Some(file)));
     let table = tester.expect("status", status_code(tester), &[])?;
     ensure!(!table.contains("certificate"), "`status` prints {table:?}");
     let has_failed = tester.metrics(host)?.get("cluster_certificate_reload_failed");
-    own.iter().zip(&intact).for_each(|(path, file)| machine.put(path, file.as_ref()));
+    intact.iter().for_each(|(path, file)| machine.put(path, file.as_ref()));
     same("the failure to reload", has_failed, Some(1))
 }
 

@@ -83,11 +83,16 @@ impl Credentials {
         Ok(Self { files, is_mutual, hosts: Mutex::default(), current })
     }
 
-    /// Records that the node `host` presents the certificate.
+    /// Records that the node `host` presents the certificate, and warns if its peers would refuse it.
     pub(super) fn add_host(&self, host: ServerName<'static>) {
         let mut hosts = lock(&self.hosts);
-        if !hosts.contains(&host) {
-            hosts.push(host);
+        if hosts.contains(&host) {
+            return;
+        }
+        hosts.push(host);
+        drop(hosts);
+        if let Err(flaw) = self.verify(&lock(&self.current).loaded) {
+            logging::unacceptable(self.paths()[1], &flaw);
         }
     }
 
@@ -107,8 +112,11 @@ impl Credentials {
             if contents != current.contents {
                 let (loaded, path) =
                     (load(&self.files, &contents, self.is_mutual)?, self.paths()[1]);
-                // A leader with a bad certificate would keep its peers, but lock out every new client.
-                if loaded.chain != current.loaded.chain && self.verify(&current.loaded).is_ok() {
+                // A leader with a bad certificate or authority would keep its peers, but lock out every new client.
+                // A client may trust another authority than its own.
+                let is_checked =
+                    loaded.chain != current.loaded.chain || !lock(&self.hosts).is_empty();
+                if is_checked && self.verify(&current.loaded).is_ok() {
                     self.verify(&loaded).map_err(|flaw| problem(path, flaw))?;
                 }
                 logging::reloaded(path);
@@ -138,9 +146,10 @@ impl Credentials {
                 Err("it is not valid yet".to_owned())
             }
             // Only the clients know the authority of any other certificate.
-            Err(error) if self.is_mutual => {
-                Err(format!("the authority does not accept it: {error}"))
-            }
+            Err(error) if self.is_mutual => Err(format!(
+                "the authority does not accept it: {error}; check {}",
+                self.paths()[0].display()
+            )),
             Ok(_) | Err(_) => lock(&self.hosts).iter().try_for_each(|host| {
                 let named =
                     ParsedCertificate::try_from(own).and_then(|it| verify_server_name(&it, host));
