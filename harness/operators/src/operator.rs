@@ -10,7 +10,7 @@ use platform::thread::sleep;
 use crate::certificates::ROLES;
 use crate::health;
 use crate::plan::Mistake;
-use crate::site::{DATA, GLANCE, Host, HostId, SECOND, Site, WITHOUT, wait};
+use crate::site::{DATA, GLANCE, HostId, SECOND, Site, WITHOUT, wait};
 use crate::typing::mistype;
 
 /// The time that the operator waits for a node to become ready.
@@ -257,11 +257,6 @@ impl Operator {
             let own = site.machine(host).copy(DATA);
             site.host(host, |it| it.set_aside = own);
             site.machine(host).put(DATA, Some(&tree));
-            if name == EARLIER_CLUSTER && !site.state().is_distinct {
-                // The new cluster may continue the earlier one, and only this directory has seen the other old disks.
-                let forget = |it: &mut Host| it.copies.retain(|copy| copy.0 != EARLIER_CLUSTER);
-                site.state().hosts.iter_mut().for_each(forget);
-            }
             if name == WITHOUT_JOURNAL {
                 site.machine(host).put(&format!("{DATA}/journal"), None);
             }

@@ -14,7 +14,7 @@ pub(crate) use self::former::switch_on;
 pub(crate) use self::machines::{ALERT, add_spare, lose, renew};
 pub(crate) use self::restarts::{found, found_and_add};
 use crate::clients::Clients;
-use crate::operator::{Operator, Stalled};
+use crate::operator::{EARLIER_CLUSTER, Operator, Stalled};
 use crate::plan::{Mistake, Procedure};
 
 /// Performs a procedure during which the cluster keeps serving.
@@ -60,10 +60,15 @@ pub(crate) fn perform(
         }
         Procedure::Restore | Procedure::Recreate => {
             operator.site.state().is_distinct = false;
-            match procedure {
+            let result = match procedure {
                 Procedure::Restore => restarts::restore(operator, clients),
                 _ => restarts::recreate(operator, clients),
-            }?;
+            };
+            // After a mistake, the new cluster may have the earlier one's lineage without knowing its disks.
+            for host in operator.site.state().hosts.iter_mut().filter(|_| operator.has_erred) {
+                host.copies.retain(|copy| copy.0 != EARLIER_CLUSTER);
+            }
+            result?;
             operator.site.state().is_distinct = !operator.has_erred;
             Ok(())
         }

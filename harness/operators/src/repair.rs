@@ -137,9 +137,10 @@ fn restart_removed(site: &Site) {
 /// Forgets the node on `host` while it still runs, if it has joined under another id than `id` and the majority needs it.
 fn forget_mistyped_voter(site: &Site, id: Id, host: HostId) {
     let line = site.host(host, |it| it.line.clone());
+    let lost = site.hosts(|it| it.is_lost).len() as u64;
     if let Some(wrong) = option(&line, "--id").filter(|it| *it != id.to_string())
         && line.contains("--join")
-        && site.metric(host, "cluster_voters") == Some(2)
+        && site.metric(host, "cluster_voters").is_some_and(|it| (2..=2 * lost + 2).contains(&it))
     {
         site.run(0, &format!("members forget {wrong}"));
     }
