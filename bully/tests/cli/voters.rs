@@ -84,6 +84,20 @@ fn member_lists_only_itself_once_the_others_are_declared_gone() {
 }
 
 #[test]
+fn voters_that_the_previous_release_has_changed_after_a_rollback_are_accepted() {
+    let (Some(old), new) = (previous_release("bully"), Path::new(BULLY)) else { return };
+    let mut fleet = Fleet::reserve();
+    (1..=3).for_each(|id| fleet.start(new, id, "--priorities 1=5"));
+    epoch(&fleet, new, 1);
+    (1..=3).for_each(|id| fleet.stop(id));
+    let alone = format!("--nodes {}", fleet.nodes(1));
+    fleet.start(&old, 1, &alone);
+    let first = epoch(&fleet, new, 1);
+    fleet.start(new, 1, &alone);
+    assert!(epoch(&fleet, new, 1) > first);
+}
+
+#[test]
 fn node_joins_after_a_first_start_with_a_longer_list() {
     let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
     (1..=3).for_each(|id| fleet.start(new, id, ""));

@@ -265,3 +265,20 @@ fn client_uses_only_the_cluster_with_the_most_nodes_that_it_reaches() {
     });
     assert!(is_barred(&client, 1));
 }
+
+#[test]
+fn journal_that_an_earlier_release_has_replaced_is_accepted() {
+    let site = Site::new();
+    for server in [site.start(2, "other"), site.start_alone().unwrap()] {
+        server.ask(Ask::Append(1), LONG).unwrap();
+        server.shutdown();
+    }
+    fs::remove_dir_all(site.path("alone/journal")).unwrap();
+    fs::rename(site.path("other/journal"), site.path("alone/journal")).unwrap();
+    let refused = site.start_alone().unwrap();
+    eventually("the journal is refused", || refused.refusal().is_some());
+    refused.shutdown();
+    let passport = fs::read_to_string(site.path("alone/passport")).unwrap();
+    fs::write(site.path("alone/passport"), passport.replace("format 2\n", "")).unwrap();
+    site.start_alone().unwrap().ask(Ask::Count, LONG).unwrap();
+}

@@ -13,6 +13,8 @@ use crate::runtime::store::{NODE_FILE as FILE, NODE_LOCK as LOCK, remedy, restri
 
 /// Marks a directory in which a node began by joining, until [the join is complete](crate::net::Server::complete_join).
 pub(crate) const JOINING_FILE: &str = "joining";
+/// The last line of the metadata file. Releases up to 7e28fff ignore it, and drop it when they start.
+const FORMAT: &str = "format 2";
 /// The maximum size of a valid metadata file, in bytes.
 const LENGTH_MAX: u64 = 1024;
 
@@ -55,15 +57,17 @@ pub enum DataDirError {
     },
 }
 
-/// The contents of the node metadata file, which has four lines of text: `cluster orders`, `node n1`, `incarnation 7`
-/// and `pattern raft`. The last line is absent if the protocol has no name or an earlier release wrote the file. The
-/// name of the cluster is empty from a restore until the node's first start.
+/// The contents of the node metadata file, which has the lines `cluster orders`, `node n1`, `incarnation 7`,
+/// `pattern raft` and `format 2`. The pattern is absent if the protocol has no name or an earlier release wrote the file.
+/// The name of the cluster is empty from a restore until the node's first start.
 #[derive(Debug, PartialEq, Eq)]
 struct NodeMetadata {
     cluster: String,
     node: String,
     incarnation: Incarnation,
     pattern: Option<String>,
+    /// Whether the file has the line [`FORMAT`].
+    is_current: bool,
 }
 
 /// The cluster, the node and the protocol to which a directory belongs.
@@ -100,6 +104,15 @@ impl DataDir {
     /// Checks that the directory is unused or belongs to `owner`.
     pub(crate) fn check_owner(&self, owner: Owner<'_>) -> Result<(), DataDirError> {
         self.next_metadata(owner).map(drop)
+    }
+
+    /// Returns `true` if the latest start in the directory of `owner` was one of 7e28fff or an earlier release.
+    pub(crate) fn was_run_by_earlier_release(
+        &self,
+        owner: Owner<'_>,
+    ) -> Result<bool, DataDirError> {
+        self.check_owner(owner)?;
+        Ok(NodeMetadata::read(&self.path)?.is_some_and(|it| !it.is_current))
     }
 
     /// Starts the next incarnation of a node and durably records `owner`. Returns the incarnation, and whether the node
@@ -213,6 +226,7 @@ impl NodeMetadata {
             node: node.to_string(),
             incarnation: Incarnation::first(),
             pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
+            is_current: true,
         }
     }
 
@@ -241,7 +255,8 @@ impl NodeMetadata {
         let incarnation = incarnation.and_then(|number| number.parse().ok()).map(Incarnation::new);
         match (cluster, node, incarnation) {
             (Some(cluster), Some(node), Some(incarnation)) => {
-                Ok(Some(Self { cluster, node, incarnation, pattern }))
+                let is_current = text.lines().any(|line| line == FORMAT);
+                Ok(Some(Self { cluster, node, incarnation, pattern, is_current }))
             }
             (None, _, _) => Err(unreadable(directory, "its first line names no cluster")),
             (_, None, _) => Err(unreadable(directory, "its second line names no node")),
@@ -250,13 +265,13 @@ impl NodeMetadata {
     }
 
     fn write(&self, directory: &Path) -> Result<(), DataDirError> {
-        let Self { cluster, node, incarnation, pattern } = self;
+        let Self { cluster, node, incarnation, pattern, .. } = self;
         let mut text =
             format!("cluster {cluster}\nnode {node}\nincarnation {}\n", incarnation.get());
         if let Some(pattern) = pattern {
             text += &format!("pattern {pattern}\n");
         }
-        replace(directory, FILE, &text)
+        replace(directory, FILE, &format!("{text}{FORMAT}\n"))
     }
 
     /// Returns `true` if `before` describes the same node, cluster and protocol.

@@ -48,6 +48,11 @@ impl FromStr for Stored {
     }
 }
 
+/// Deletes the recorded voters in `directory`.
+pub(crate) fn forget(directory: &Path) -> Result<(), DataDirError> {
+    data_dir::remove(directory, FILE)
+}
+
 /// The facts about a directory that determine whether its previous voters count.
 pub(crate) struct KnownPeers<'a> {
     /// Whether the node has not been part of a cluster yet.

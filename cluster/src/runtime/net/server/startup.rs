@@ -365,6 +365,13 @@ impl Claim {
             return Ok(Self { boot_id, is_empty: true, directory: None });
         };
         let path = data_dir.path();
+        if data_dir.was_run_by_earlier_release(owner)? {
+            // That release may have changed the voters or replaced the journal, but has not updated these records.
+            voters::forget(path)?;
+            if let Some(journal) = &setup.journal {
+                store::expect_new_journal(journal).map_err(data_dir::failed("update", path))?;
+            }
+        }
         let (incarnation, has_lived) = data_dir.next_incarnation(owner)?;
         let is_empty =
             setup.journal.as_deref().map_or(!has_lived, |journal| !Wal::is_begun(journal));
