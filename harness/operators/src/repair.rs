@@ -90,20 +90,20 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         members.iter().for_each(|(&id, &host)| forget_mistyped_voter(site, id, host));
         members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
         sleep(3 * SECOND);
-        repair_members(site)?;
+        repair_members(site, round == ROUNDS / 2)?;
         sleep(2 * SECOND);
     }
     Ok(())
 }
 
-/// Gives the new zones to the nodes that an interrupted procedure has not reached. `layout` fails until all nodes agree.
-fn finish_zone_change(site: &Site) {
+/// Gives the new zones to the nodes that the procedure has not reached. `layout` fails until all nodes agree.
+pub(crate) fn finish_zone_change(site: &Site) {
     let members = site.members();
     let has_rack = site.state().has_rack;
     for host in site.hosts(|it| !it.is_lost) {
         let (old, is_enabled) = site.host(host, |it| (it.right_line.clone(), it.is_enabled));
         let line = datacentres::with_racks(&old, has_rack);
-        // The repair restarts only the members, but a node that is leaving may still hold data.
+        // The caller restarts only the members, but spares and nodes that are leaving must agree too.
         if line != old && is_enabled && !members.values().any(|it| *it == host) {
             site.start(host, &line);
         }
@@ -244,7 +244,7 @@ fn relist_holders(site: &Site, refusal: &str) {
 }
 
 /// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
-fn repair_members(site: &Site) -> Result<(), Failure> {
+fn repair_members(site: &Site, may_abort: bool) -> Result<(), Failure> {
     let (members, wanted) = (site.members(), site.wanted_roster());
     let listed = rosters(site, members.values().copied());
     check_announced(site, &listed)?;
@@ -261,6 +261,10 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
         let changed = site.run(0, &format!("layout {}", site.member_ids()));
         if changed.output.contains("add them to the list") {
             relist_holders(site, &changed.output);
+        }
+        // The change may wait for a new node, which waits for a lost spare. That spare cannot be forgotten meanwhile.
+        if may_abort && !changed.is_success() {
+            site.run(0, "layout --abort");
         }
     }
     // The nodes log a warning that names a voter without an address.

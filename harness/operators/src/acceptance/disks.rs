@@ -81,6 +81,8 @@ pub(super) fn check_damage(tester: &mut Tester) -> Outcome {
         return Ok(());
     }
     if tester.rng.below(2) == 0 {
+        // A node cannot miss a segment that it has begun in its last half second.
+        sleep(SECOND);
         site.note(format_args!("# fault: db-{host} crashes"));
         site.host(host, |it| it.process.as_ref().map(Process::kill));
     }

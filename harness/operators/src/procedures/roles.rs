@@ -3,10 +3,10 @@
 use platform::thread::sleep;
 
 use super::machines::{add, add_machine, change_layout, new_member, pick_member, remove_machine};
-use crate::faults;
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
 use crate::site::{HostId, Id, SECOND};
+use crate::{faults, repair};
 
 pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
     let ((id, _), variant) = (pick_member(operator), operator.rng.below(4));
@@ -81,6 +81,7 @@ fn change_zones(operator: &mut Operator) -> Result<(), Stalled> {
         operator.start(host, &line);
         operator.await_ready(host)?;
     }
+    repair::finish_zone_change(&site);
     change_layout(operator)
 }
 
