@@ -33,7 +33,7 @@ pub(crate) const OTHER_CLUSTER: &str = "the addresses lead to different clusters
 /// those nodes are a majority.
 pub(crate) const DISOWNED_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a channel reports to its table.
+/// An event that a channel reports to its table.
 pub(crate) enum Report<'a> {
     /// A connection is waiting to be [admitted](Channel::admit), or a connection attempt has ended.
     Contact,

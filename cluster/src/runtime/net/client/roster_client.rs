@@ -315,7 +315,7 @@ impl RosterClient {
     }
 }
 
-/// What a node has sent during a discovery.
+/// The reply of one node during a discovery.
 struct Reply<'a> {
     id: NodeId,
     address: &'a Address,
