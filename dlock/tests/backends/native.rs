@@ -162,6 +162,14 @@ fn missing_leader_is_not_blamed_on_a_follower_with_an_earlier_release() {
 }
 
 #[test]
+fn first_client_names_the_node_that_it_cannot_reach() {
+    let site = Site::new(3);
+    let majority = [site.start(1), site.start(2)];
+    eventually("no node leads", || majority.iter().find(|it| it.state().leads()));
+    fails(dlock::connect(&site.url), Unavailable, "must reach all of its nodes; n3 ");
+}
+
+#[test]
 fn leader_with_an_earlier_release_is_reported() {
     let site = Site::new(3);
     let mut released = Vec::from([1, 2, 3].map(|id| site.builder::<LockNode>(id).start().unwrap()));

@@ -263,7 +263,7 @@ fn repair_members(site: &Site, may_abort: bool) -> Result<(), Failure> {
             relist_holders(site, &changed.output);
         }
         // The change may wait for a new node, which waits for a lost spare. That spare cannot be forgotten meanwhile.
-        if may_abort && !changed.is_success() {
+        if may_abort && !changed.is_success() && !site.hosts(|it| it.is_lost).is_empty() {
             site.run(0, "layout --abort");
         }
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::Rng;
+use cluster::net::lineage::Lineage;
 use machines::{Tree, World};
 use platform::thread::{JoinHandle, sleep};
 
@@ -114,11 +115,11 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
 /// Checks that a new cluster gets its lineage promptly. Until then, clients cannot tell it from another cluster.
 fn check_lineage(site: &Site) -> Result<(), Failure> {
     sleep(SECOND / 4);
-    let is_named = |&host: &HostId| match site.machine(host).copy(&format!("{DATA}/origin")) {
-        Some(Tree::File(text)) => text.trim_ascii().iter().all(u8::is_ascii_hexdigit),
+    let has_lineage = |&host: &HostId| match site.machine(host).copy(&format!("{DATA}/origin")) {
+        Some(Tree::File(text)) => String::from_utf8_lossy(&text).trim().parse::<Lineage>().is_ok(),
         _ => false,
     };
-    match site.members().into_values().find(|host| !is_named(host)) {
+    match site.members().into_values().find(|host| !has_lineage(host)) {
         Some(host) => Err(Failure::new("a new cluster has no lineage", format!("on db-{host}"))),
         None => Ok(()),
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use testkit::{Authority, eventually};
+use testkit::{Authority, Process, ProcessExt, eventually};
 
 use crate::processes::Nodes;
 
@@ -79,5 +79,19 @@ fn invalid_certificates_are_rejected_with_a_reason() {
     eventually("a node did not reload the authorities", || {
         let (served, said) = status(shown(&other, "eve", ca()));
         (served && !said.contains("certificate")).then_some(())
+    });
+}
+
+#[test]
+fn node_warns_at_its_start_about_the_certificate_of_another_node() {
+    let authority = Authority::new();
+    authority.sign("n2", "n2.tests", 4000);
+    let options = shown(&authority, "n2", authority.path("ca.pem"));
+    let mut nodes = Nodes::start_each(1, move |_| options.clone());
+    nodes.kill(0);
+    let log = authority.path("log");
+    let _node = Process::start(nodes.command(0).stderr(std::fs::File::create(&log).unwrap()));
+    eventually("the node logs no warning", || {
+        std::fs::read_to_string(&log).unwrap().contains("may refuse this certificate").then_some(())
     });
 }

@@ -31,7 +31,7 @@ use crate::{Access, NodeId};
 const POLL: Duration = Duration::from_millis(20);
 /// The longest time that a comparison of lineages waits for the other nodes after the first reply.
 const FURTHER_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
-/// The usual time that a discovery waits for further nodes after a roster.
+/// The usual time that a discovery waits for further nodes after the first roster.
 const UNLISTED_TIMEOUT: Duration = Duration::from_millis(250);
 /// The interval at which a waiting client checks for its cancellation.
 const CANCEL_POLL: Duration = Duration::from_millis(250);
@@ -104,7 +104,7 @@ impl RosterClient {
     pub(crate) fn discover(mut self, addresses: &[Address]) -> Result<Roster, RosterError> {
         let (mut welcomes, mut replies) = (BTreeMap::new(), Vec::new());
         let mut pending = BTreeSet::from_iter(0..addresses.len());
-        let deadline = self.deadline;
+        let (deadline, mut replied_at) = (self.deadline, None);
         while (replies.is_empty() || !pending.is_empty())
             && self.may_succeed()
             && let Some((index, event)) = self.next_event(self.deadline)
@@ -120,7 +120,8 @@ impl RosterClient {
                     }
                     replies.push(Reply { id, address: &addresses[index], origin, roster });
                     let silent = Vec::from_iter(pending.iter().map(|&it| &addresses[it]));
-                    self.deadline = deadline.min(platform::now() + patience(&replies, &silent));
+                    let first = *replied_at.get_or_insert_with(platform::now);
+                    self.deadline = deadline.min(first + survey_timeout(&replies, &silent));
                 }
                 Event::Closed(_) => _ = pending.remove(&index),
                 _ => {}
@@ -323,8 +324,8 @@ struct Reply<'a> {
     roster: Roster,
 }
 
-/// Returns how long a discovery waits for the `silent` addresses.
-fn patience(replies: &[Reply<'_>], silent: &[&Address]) -> Duration {
+/// Returns how long a discovery waits for the `silent` addresses after the first reply.
+fn survey_timeout(replies: &[Reply<'_>], silent: &[&Address]) -> Duration {
     let may_lose = |reply: &Reply<'_>| {
         let agreeing = replies.iter().filter(|it| it.origin == reply.origin).count();
         2 * agreeing <= replies.len() + silent.len()

@@ -387,9 +387,12 @@ impl Admission {
     }
 
     /// Creates the cluster's lineage if that is this node's task. Returns the lineage of a founded cluster.
-    pub(crate) fn name_cluster(&self, members: &Members) -> Result<Option<Lineage>, DataDirError> {
+    pub(crate) fn assign_lineage(
+        &self,
+        members: &Members,
+    ) -> Result<Option<Lineage>, DataDirError> {
         let Some(disk) = &self.disk else { return Ok(None) };
-        let is_due = lock(&self.state).survey.permits_naming(self.here, members)
+        let is_due = lock(&self.state).survey.permits_lineage(self.here, members)
             && !self.planted.is(Bug::NeverNamesClusters);
         disk.decide(|origin| match origin {
             Origin::Unnamed | Origin::Undecided { is_joining: false } if is_due => {

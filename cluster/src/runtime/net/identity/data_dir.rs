@@ -67,7 +67,7 @@ struct NodeMetadata {
     incarnation: Incarnation,
     pattern: Option<String>,
     /// Whether the file has the line [`FORMAT`].
-    is_current: bool,
+    has_format_line: bool,
 }
 
 /// The cluster, the node and the protocol to which a directory belongs.
@@ -112,7 +112,7 @@ impl DataDir {
         owner: Owner<'_>,
     ) -> Result<bool, DataDirError> {
         self.check_owner(owner)?;
-        Ok(NodeMetadata::read(&self.path)?.is_some_and(|it| !it.is_current))
+        Ok(NodeMetadata::read(&self.path)?.is_some_and(|it| !it.has_format_line))
     }
 
     /// Starts the next incarnation of a node and durably records `owner`. Returns the incarnation, and whether the node
@@ -226,7 +226,7 @@ impl NodeMetadata {
             node: node.to_string(),
             incarnation: Incarnation::first(),
             pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
-            is_current: true,
+            has_format_line: true,
         }
     }
 
@@ -255,8 +255,8 @@ impl NodeMetadata {
         let incarnation = incarnation.and_then(|number| number.parse().ok()).map(Incarnation::new);
         match (cluster, node, incarnation) {
             (Some(cluster), Some(node), Some(incarnation)) => {
-                let is_current = text.lines().any(|line| line == FORMAT);
-                Ok(Some(Self { cluster, node, incarnation, pattern, is_current }))
+                let has_format_line = text.lines().any(|line| line == FORMAT);
+                Ok(Some(Self { cluster, node, incarnation, pattern, has_format_line }))
             }
             (None, _, _) => Err(unreadable(directory, "its first line names no cluster")),
             (_, None, _) => Err(unreadable(directory, "its second line names no node")),

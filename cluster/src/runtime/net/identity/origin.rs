@@ -227,7 +227,7 @@ impl Survey {
 
     /// Returns `true` if `here`, which has no lineage, must create the lineage of its cluster. If the cluster had one,
     /// a node of the majority would have passed it on.
-    pub(crate) fn permits_naming(&self, here: NodeId, members: &Members) -> bool {
+    pub(crate) fn permits_lineage(&self, here: NodeId, members: &Members) -> bool {
         let mut answers = self.answers(here, members);
         members.iter().next() == Some(here)
             && answers.clone().filter(|&it| it == Some(Answer::Current)).count() + 1
@@ -292,14 +292,14 @@ mod tests {
         let (members, id) = (Members::first(3).expect("members"), NodeId::new);
         let mut survey = Survey::default();
         survey.note(id(2), Answer::Current);
-        assert!(!survey.permits_naming(id(1), &members), "n3 was not tried");
+        assert!(!survey.permits_lineage(id(1), &members), "n3 was not tried");
         survey.note(id(3), Answer::Outdated);
         survey.note(id(3), Answer::Absent);
-        assert!(!survey.permits_naming(id(1), &members), "n3 may return with the earlier release");
+        assert!(!survey.permits_lineage(id(1), &members), "n3 may return with the earlier release");
         survey.note(id(3), Answer::Current);
-        assert!(survey.permits_naming(id(1), &members));
+        assert!(survey.permits_lineage(id(1), &members));
         survey.note(id(1), Answer::Current);
-        assert!(!survey.permits_naming(id(2), &members));
+        assert!(!survey.permits_lineage(id(2), &members));
     }
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
             let mut survey = Survey::default();
             (2..).zip(answers).for_each(|(peer, &answer)| survey.note(id(peer), answer));
             assert_eq!(survey.permits_founding(id(1), &members), founds, "{answers:?}");
-            assert_eq!(survey.permits_naming(id(1), &members), names, "{answers:?}");
+            assert_eq!(survey.permits_lineage(id(1), &members), names, "{answers:?}");
         }
     }
 }

@@ -77,7 +77,7 @@ impl Handler for ServerHandler {
         let connectors = self.connectors.on_tick(cx);
         // Clients cannot tell a cluster without a lineage from another one. The ticker retries and logs a failure.
         if self.server.admission.take_answered() {
-            let _ = self.server.name_cluster();
+            let _ = self.server.assign_lineage();
         }
         if self.server.inbox.has_mail() {
             self.workers.run_inline();

@@ -66,7 +66,7 @@ impl Launch {
         }
         // A node without peers is a cluster at once, so that another node can join it.
         if !file.changes.has_changes() {
-            admission.name_cluster(members)?;
+            admission.assign_lineage(members)?;
         }
 
         let (checks, shared, node) = (Arc::clone(&admission), Arc::clone(&net), Arc::clone(&inbox));

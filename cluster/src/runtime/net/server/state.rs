@@ -60,10 +60,10 @@ impl ServerState {
     }
 
     /// Creates the cluster's lineage if that is this node's task, and sends the lineage to the peers that may lack it.
-    pub(crate) fn name_cluster(&self) -> Result<(), DataDirError> {
+    pub(crate) fn assign_lineage(&self) -> Result<(), DataDirError> {
         let peers = self.peers.latest();
         if !peers.roster.is_forgotten(self.here)
-            && let Some(lineage) = self.admission.name_cluster(&peers.members)?
+            && let Some(lineage) = self.admission.assign_lineage(&peers.members)?
         {
             peers.links().for_each(|(_, link)| link.announce_lineage(lineage));
         }

@@ -113,7 +113,7 @@ impl Credentials {
                 let (loaded, path) =
                     (load(&self.files, &contents, self.is_mutual)?, self.paths()[1]);
                 // A leader with a bad certificate or authority would keep its peers, but lock out every new client.
-                // A client may trust another authority than its own.
+                // Only a node's new authority is checked, because a client's certificate may come from another one.
                 let is_checked =
                     loaded.chain != current.loaded.chain || !lock(&self.hosts).is_empty();
                 if is_checked && self.verify(&current.loaded).is_ok() {
