@@ -164,8 +164,10 @@ fn missing_leader_is_not_blamed_on_a_follower_with_an_earlier_release() {
 #[test]
 fn first_client_names_the_node_that_it_cannot_reach() {
     let site = Site::new(3);
-    let majority = [site.start(1), site.start(2)];
-    eventually("no node leads", || majority.iter().find(|it| it.state().leads()));
+    let mut servers = site.start_all();
+    site.locks().try_acquire("a", Some(HOUR)).wait().unwrap();
+    servers.pop();
+    eventually("no node leads", || servers.iter().find(|it| it.state().leads()));
     fails(dlock::connect(&site.url), Unavailable, "must reach all of its nodes; n3 ");
 }
 
