@@ -86,6 +86,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         if round == ROUNDS / 2 {
             restart_moved(site);
             restart_removed(site);
+            restart_lost_spares(site);
         }
         members.iter().for_each(|(&id, &host)| forget_mistyped_voter(site, id, host));
         members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
@@ -130,6 +131,28 @@ fn restart_removed(site: &Site) {
     for host in site.hosts(|it| !it.is_enabled && !it.is_lost && !it.right_line.is_empty()) {
         if is_listed(host) && (site.program == Program::Quorum || !health::serves(site)) {
             site.start(host, &site.host(host, |it| it.right_line.clone()));
+        }
+    }
+}
+
+/// Starts the lost spares in empty directories, if a refusal advises that.
+fn restart_lost_spares(site: &Site) {
+    let members = site.members();
+    let listed = rosters(site, members.values().copied());
+    for host in site.hosts(|it| it.is_lost) {
+        let address = site.address(host);
+        if let Some(id) = listed.iter().find(|it| it.1 == address).map(|it| it.0)
+            && !members.contains_key(&id)
+            && site.state().transcript.iter().any(|it| it.1.contains("spare can start empty"))
+            && !health::serves(site)
+        {
+            site.host(host, |it| it.is_lost = false);
+            site.machine(host).power_on();
+            site.stop(host);
+            site.empty(host);
+            let mut nodes = site.wanted_roster();
+            nodes.insert(id, address);
+            site.start(host, &site.line_with(id, nodes));
         }
     }
 }
