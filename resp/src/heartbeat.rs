@@ -4,8 +4,8 @@ use std::cell::OnceCell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-thread_local! {
-    static CURRENT: OnceCell<Heartbeat> = const { OnceCell::new() };
+platform::local! {
+    static CURRENT: OnceCell<Heartbeat> = OnceCell::new();
 }
 
 /// A handle that reports the progress of one server thread to [`Server::stall_check`](crate::Server::stall_check).

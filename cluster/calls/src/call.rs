@@ -102,7 +102,7 @@ impl<R> Call<R> {
     }
 
     fn wait_until(&mut self, end: Option<Instant>) -> Option<R> {
-        thread_local! {
+        platform::local! {
             static WAKER: Arc<ThreadWaker> = Arc::new(ThreadWaker::new());
         }
         WAKER.with(|own| {
@@ -181,10 +181,11 @@ impl ThreadWaker {
 
     /// Blocks until a wakeup or until `end`. Returns `true` if there has been a wakeup since the previous return.
     fn sleep(&self, end: Option<Instant>) -> bool {
-        thread_local! {
-            static SPINNER: RefCell<Spinner> = const { RefCell::new(Spinner::new(LOOKS)) };
+        platform::local! {
+            static SPINNER: RefCell<Spinner> = RefCell::new(Spinner::new(LOOKS));
         }
-        SPINNER.with_borrow_mut(|spinner| {
+        SPINNER.with(|spinner| {
+            let mut spinner = spinner.borrow_mut();
             self.take_wakeup()
                 || spinner.spin(|| self.take_wakeup().then_some(())).is_some()
                 || spinner.sleep(|| self.park(end))

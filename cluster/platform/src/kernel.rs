@@ -1,11 +1,13 @@
 //! The interface that a simulator implements.
 
 use std::any::Any;
-use std::cell::OnceCell;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -37,8 +39,12 @@ pub trait Kernel: Send + Sync {
     /// Implements [`is_planted`](crate::is_planted).
     fn is_planted(&self, name: &str) -> bool;
 
-    /// Registers a thread that the caller is about to spawn.
-    fn new_thread(&self) -> Box<dyn Turn>;
+    /// Starts a thread, and returns its id. The thread does not call `task` if the process ends before its first turn.
+    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> usize;
+    /// Returns the id of the current thread.
+    fn thread_id(&self) -> usize;
+    /// Implements [`is_panicking`](crate::thread::is_panicking).
+    fn is_panicking(&self) -> bool;
     /// Runs other threads until `condition` holds or `timeout` has passed. Unwinds if the process is killed.
     fn wait(&self, condition: Condition, timeout: Duration);
 
@@ -89,12 +95,6 @@ pub trait Kernel: Send + Sync {
     fn poll(&self, poller: Fd, timeout: Duration) -> Vec<usize>;
 
     fn close(&self, fd: Fd);
-}
-
-/// A simulated thread's right to run. Dropping it ends the thread's last turn.
-pub trait Turn: Send {
-    /// Blocks the new thread until its first turn. Unwinds if the process was killed.
-    fn begin(&self);
 }
 
 /// A standard stream for output.
@@ -196,28 +196,50 @@ impl std::panic::RefUnwindSafe for Handle {}
 static IS_USED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
-    static CURRENT: OnceCell<Arc<dyn Kernel>> = const { OnceCell::new() };
+    static CURRENT: RefCell<Option<Rc<Thread>>> = const { RefCell::new(None) };
 }
 
-/// Makes the current thread a thread of the process that `kernel` simulates, until the thread exits.
-///
-/// # Panics
-/// Panics if the thread is already simulated.
-pub fn enter(kernel: Arc<dyn Kernel>) {
-    IS_USED.store(true, Ordering::Relaxed);
-    assert!(CURRENT.with(|current| current.set(kernel).is_ok()), "the thread is already simulated");
+/// A simulated thread. Several of them can take turns on one real thread.
+pub struct Thread {
+    kernel: Arc<dyn Kernel>,
+    /// The value of each [`Local`](crate::thread::Local), by its address.
+    pub(crate) locals: RefCell<BTreeMap<usize, Rc<dyn Any>>>,
+}
+
+impl Thread {
+    /// Creates a thread of the process that `kernel` simulates.
+    pub fn new(kernel: Arc<dyn Kernel>) -> Rc<Self> {
+        IS_USED.store(true, Ordering::Relaxed);
+        Rc::new(Self { kernel, locals: RefCell::default() })
+    }
+
+    /// Calls `turn` with this thread as the current thread.
+    pub fn enter<T>(self: &Rc<Self>, turn: impl FnOnce() -> T) -> T {
+        let previous = CURRENT.replace(Some(Rc::clone(self)));
+        let output = turn();
+        CURRENT.set(previous);
+        output
+    }
+
+    /// Returns the current thread, or `None` outside a simulation.
+    #[inline]
+    pub(crate) fn current() -> Option<Rc<Self>> {
+        #[cold]
+        fn look_up() -> Option<Rc<Thread>> {
+            CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
+        }
+        IS_USED.load(Ordering::Relaxed).then(look_up)?
+    }
+}
+
+impl fmt::Debug for Thread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Thread").finish_non_exhaustive()
+    }
 }
 
 /// Calls `call` with the kernel of the current thread. Returns `None` outside a simulation.
 #[inline]
 pub fn with<T>(call: impl FnOnce(&Arc<dyn Kernel>) -> T) -> Option<T> {
-    if !IS_USED.load(Ordering::Relaxed) {
-        return None;
-    }
-    current().as_ref().map(call)
-}
-
-#[cold]
-fn current() -> Option<Arc<dyn Kernel>> {
-    CURRENT.try_with(|current| current.get().cloned()).ok().flatten()
+    Thread::current().map(|thread| call(&thread.kernel))
 }

@@ -5,27 +5,26 @@ use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, SocketAddr};
 use std::ops::RangeInclusive;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use cluster::{Digest, Rng};
-use platform::kernel::{
-    self, Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Slot, Stream, Turn,
-};
+use platform::kernel::{Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Slot, Stream};
 
+use crate::coroutines::Start;
 use crate::disk::Inode;
-use crate::scheduler::{Baton, Inner, Killed, Shared};
+use crate::scheduler::{Inner, Shared, unwind};
 use crate::state::{Exit, Opened, Pid, State, ip};
 
 /// The Unix time at which every run starts.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 const EIO: i32 = 5;
 
-thread_local! {
-    static CURRENT: OnceCell<Calls> = const { OnceCell::new() };
+platform::local! {
+    static CURRENT: OnceCell<Calls> = OnceCell::new();
 }
 
 #[derive(Clone)]
@@ -34,45 +33,23 @@ pub(crate) struct Calls {
     pub(crate) pid: Pid,
 }
 
-struct ThreadTurn(Calls, Arc<Baton>);
-
-impl Turn for ThreadTurn {
-    fn begin(&self) {
-        let Self(calls, baton) = self;
-        CURRENT.with(|current| drop(current.set(calls.clone())));
-        baton.take();
-        calls.shared.unwind_if_ended(calls.pid);
-    }
-}
-
-impl Drop for ThreadTurn {
-    fn drop(&mut self) {
-        self.0.shared.finish(self.0.pid);
-    }
-}
-
 impl Calls {
     /// Returns the process of the current thread, if it is simulated.
     pub(crate) fn current() -> Option<Self> {
-        CURRENT.try_with(|current| current.get().cloned()).ok().flatten()
+        platform::is_simulated().then(|| CURRENT.with(|current| current.get().cloned()))?
     }
 
-    /// Makes the current thread a thread of this process.
-    pub(crate) fn enter(&self) {
-        CURRENT.with(|current| drop(current.set(self.clone())));
-        kernel::enter(Arc::new(self.clone()));
-    }
-
-    /// Starts a thread in this process, from outside the process.
-    pub(crate) fn inject(&self, task: impl FnOnce() + Send + 'static) {
-        let (calls, turn) = (self.clone(), self.new_thread());
-        std::thread::spawn(move || {
-            calls.enter();
-            let _ = catch_unwind(AssertUnwindSafe(|| {
-                turn.begin();
+    /// Returns a thread of this process, which calls `task` unless the process has ended.
+    pub(crate) fn thread(&self, task: Box<dyn FnOnce() + Send>) -> Start {
+        let calls = self.clone();
+        let task = Box::new(move || {
+            CURRENT.with(|current| drop(current.set(calls.clone())));
+            drop(catch_unwind(AssertUnwindSafe(|| {
+                calls.shared.unwind_if_ended(calls.pid);
                 task();
-            }));
+            })));
         });
+        Start { kernel: Arc::new(self.clone()), task }
     }
 
     /// Locks the state for a system call, which fails if the process has ended.
@@ -154,8 +131,17 @@ impl Kernel for Calls {
         self.shared.lock().state.planted.as_deref() == Some(name)
     }
 
-    fn new_thread(&self) -> Box<dyn Turn> {
-        Box::new(ThreadTurn(self.clone(), self.shared.lock().add_thread(self.pid)))
+    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> usize {
+        let start = self.thread(task);
+        self.shared.lock().add_thread(self.pid, start)
+    }
+
+    fn thread_id(&self) -> usize {
+        self.shared.lock().current
+    }
+
+    fn is_panicking(&self) -> bool {
+        self.shared.lock().is_unwinding()
     }
 
     fn wait(&self, condition: Condition, timeout: Duration) {
@@ -186,7 +172,7 @@ impl Kernel for Calls {
 
     fn exit(&self, code: u8) -> ! {
         self.shared.lock().end(self.pid, Exit::Code(code));
-        resume_unwind(Box::new(Killed))
+        unwind(self.shared.lock())
     }
 
     fn open(&self, path: &Path, mode: Mode) -> io::Result<Fd> {

@@ -1,7 +1,7 @@
 //! Simulated machines, on which whole programs run in virtual time.
 //!
-//! This crate implements [`platform::kernel::Kernel`]. A simulated thread is a real thread, but only one thread of a run
-//! executes at a time. It keeps its turn until it waits for a condition, a socket or its disk. The seed then decides
+//! This crate implements [`platform::kernel::Kernel`]. A simulated thread is a coroutine, and all threads of a run
+//! share one real thread. A thread keeps its turn until it waits for a condition, a socket or its disk. The seed then decides
 //! which thread continues, and the clock jumps forward when all threads wait. Equal seeds therefore give equal runs.
 //!
 //! | part | model |
@@ -23,6 +23,7 @@
 //! assert_eq!(run.expect("no thread hangs").output, Some(machines::Exit::Code(3)));
 //! ```
 
+mod coroutines;
 mod disk;
 mod kernel;
 mod network;

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster::{Digest, Rng};
 use platform::kernel::Condition;
 
+use crate::coroutines::{self, Coroutines, Start};
 use crate::network::NetEvent;
 use crate::state::{Exit, Pid, State};
 
@@ -21,7 +22,7 @@ const DELAY_MAX: Duration = Duration::from_millis(20);
 pub(crate) type Tid = usize;
 
 /// The payload with which the threads of an ended process unwind.
-pub(crate) struct Killed;
+struct Killed(#[expect(dead_code, reason = "it is only counted")] Arc<()>);
 
 /// Everything that the threads of a run share.
 pub(crate) struct Shared {
@@ -40,7 +41,9 @@ pub(crate) struct Inner {
     ready: Vec<Tid>,
     /// Keyed by the time in nanoseconds and a unique number.
     timers: BTreeMap<(u64, usize), Timer>,
-    current: Tid,
+    /// The threads that have not had a turn.
+    unstarted: BTreeMap<Tid, Start>,
+    pub(crate) current: Tid,
     last_number: usize,
     rng: Rng,
     /// A hash of the schedule so far.
@@ -50,7 +53,8 @@ pub(crate) struct Inner {
 
 struct Thread {
     pid: Pid,
-    baton: Arc<Baton>,
+    /// Has a further owner for each [`Killed`] of this thread that has not been dropped.
+    kills: Arc<()>,
     timer: Option<(u64, usize)>,
 }
 
@@ -59,33 +63,30 @@ enum Timer {
     Network(NetEvent),
 }
 
-/// The signal with which a thread receives its turn.
-#[derive(Default)]
-pub(crate) struct Baton(Mutex<bool>, Condvar);
-
-impl Baton {
-    fn pass(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.1.notify_one();
+impl Thread {
+    fn new(pid: Pid) -> Self {
+        Self { pid, kills: Arc::default(), timer: None }
     }
+}
 
-    pub(crate) fn take(&self) {
-        let has_turn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *self.1.wait_while(has_turn, |it| !*it).unwrap_or_else(PoisonError::into_inner) = false;
-    }
+/// Unwinds the current thread, whose process has ended.
+pub(crate) fn unwind(inner: MutexGuard<'_, Inner>) -> ! {
+    let payload = Killed(Arc::clone(&inner.threads[&inner.current].kills));
+    drop(inner);
+    resume_unwind(Box::new(payload))
 }
 
 impl Shared {
     /// Creates a run whose current thread belongs to the process 0.
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = Rng::from_seed(seed);
-        let first = Thread { pid: 0, baton: Arc::default(), timer: None };
         let inner = Inner {
             state: State::new(&mut rng),
-            threads: BTreeMap::from([(0, first)]),
+            threads: BTreeMap::from([(0, Thread::new(0))]),
             waiting: Vec::new(),
             ready: Vec::new(),
             timers: BTreeMap::new(),
+            unstarted: BTreeMap::new(),
             current: 0,
             last_number: 0,
             rng,
@@ -112,9 +113,9 @@ impl Shared {
 
     /// Unwinds the current thread if its process has ended, unless the thread is already unwinding.
     pub(crate) fn unwind_if_ended(&self, pid: Pid) {
-        let has_ended = self.lock().state.processes[pid].exit.is_some();
-        if has_ended && !std::thread::panicking() {
-            resume_unwind(Box::new(Killed));
+        let inner = self.lock();
+        if inner.state.processes[pid].exit.is_some() && !inner.is_unwinding() {
+            unwind(inner);
         }
     }
 
@@ -125,23 +126,36 @@ impl Shared {
         let (tid, deadline) = (inner.current, self.elapsed().saturating_add(timeout));
         inner.set_timer(tid, deadline);
         inner.waiting[pid].push((tid, condition));
-        let baton = Arc::clone(&inner.threads[&tid].baton);
-        if self.switch(inner, pid) != tid {
-            baton.take();
+        let next = self.switch(&mut inner, pid);
+        drop(inner);
+        if next != tid {
+            coroutines::suspend();
         }
         self.unwind_if_ended(pid);
     }
 
-    /// Ends the current thread's last turn.
-    pub(crate) fn finish(&self, pid: Pid) {
-        let mut inner = self.lock();
-        let tid = inner.current;
-        inner.threads.remove(&tid);
-        self.switch(inner, pid);
+    /// Gives turns to the threads until `first`, the controlling thread, has finished.
+    pub(crate) fn run(&self, first: Start) {
+        let (mut coroutines, mut tid) = (Coroutines::default(), 0);
+        coroutines.add(tid, first);
+        loop {
+            let has_finished = coroutines.resume(tid);
+            let mut inner = self.lock();
+            if has_finished && tid == 0 {
+                return;
+            } else if has_finished {
+                let pid = inner.threads.remove(&tid).expect("the current thread exists").pid;
+                self.switch(&mut inner, pid);
+            }
+            tid = inner.current;
+            if let Some(start) = inner.unstarted.remove(&tid) {
+                coroutines.add(tid, start);
+            }
+        }
     }
 
     /// Ends a turn of the process `pid`, and returns the thread that continues.
-    fn switch(&self, mut inner: MutexGuard<'_, Inner>, pid: Pid) -> Tid {
+    fn switch(&self, inner: &mut Inner, pid: Pid) -> Tid {
         let previous = inner.current;
         inner.wake_satisfied(pid);
         if pid != 0 {
@@ -162,12 +176,7 @@ impl Shared {
         };
         inner.current = next;
         inner.digest.write_u64(next as u64 ^ self.nanos.load(Ordering::Relaxed));
-        if next != previous {
-            inner.switches += 1;
-            let baton = Arc::clone(&inner.threads[&next].baton);
-            drop(inner);
-            baton.pass();
-        }
+        inner.switches += u64::from(next != previous);
         next
     }
 }
@@ -184,12 +193,21 @@ impl Inner {
         self.waiting.len() - 1
     }
 
-    /// Registers a thread that is ready to run, and returns the signal for its first turn.
-    pub(crate) fn add_thread(&mut self, pid: Pid) -> Arc<Baton> {
-        let (tid, baton) = (self.number(), Arc::<Baton>::default());
-        self.threads.insert(tid, Thread { pid, baton: Arc::clone(&baton), timer: None });
+    /// Registers a thread that is ready to run.
+    pub(crate) fn add_thread(&mut self, pid: Pid, start: Start) -> Tid {
+        let tid = self.number();
+        self.threads.insert(tid, Thread::new(pid));
+        self.unstarted.insert(tid, start);
         self.ready.push(tid);
-        baton
+        tid
+    }
+
+    /// Returns `true` if the current thread is unwinding. The standard library alone cannot tell, because it also counts
+    /// the threads that wait in a destructor. A panic counts for its whole process, whose threads may pass it on.
+    pub(crate) fn is_unwinding(&self) -> bool {
+        let Thread { pid, kills, .. } = &self.threads[&self.current];
+        std::thread::panicking()
+            && (Arc::strong_count(kills) > 1 || self.state.processes[*pid].has_panicked)
     }
 
     pub(crate) fn thread_count(&self) -> usize {

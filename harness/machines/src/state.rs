@@ -46,6 +46,7 @@ pub(crate) struct ProcessState {
     pub(crate) globals: BTreeMap<usize, Slot>,
     pub(crate) exit: Option<Exit>,
     pub(crate) has_exited: Arc<AtomicBool>,
+    pub(crate) has_panicked: bool,
     pub(crate) is_frozen: bool,
     /// The flag for a stop signal, if the process handles it.
     pub(crate) stop: Option<Arc<AtomicBool>>,

@@ -56,7 +56,7 @@ impl std::error::Error for Stuck {}
 /// Runs `control` as the first process of a new world, and then kills all other processes.
 ///
 /// # Errors
-/// Fails if the run is stuck. Its threads then remain until the program exits.
+/// Fails if the run is stuck. Its real thread may then remain until the program exits.
 ///
 /// # Panics
 /// Resumes a panic of `control`.
@@ -70,9 +70,11 @@ pub fn simulate<T: Send + 'static>(
     std::thread::spawn(move || {
         let machine = world.add_machine().index;
         let pid = world.0.lock().add_process(ProcessState { machine, ..ProcessState::default() });
-        Calls { shared: Arc::clone(&world.0), pid }.enter();
-        let output = catch_unwind(AssertUnwindSafe(|| control(&world)));
-        let _ = sender.send(output.map(|output| world.finish(output)));
+        let calls = Calls { shared: Arc::clone(&world.0), pid };
+        calls.shared.run(calls.thread(Box::new(move || {
+            let output = catch_unwind(AssertUnwindSafe(|| control(&world)));
+            let _ = sender.send(output.map(|output| world.finish(output)));
+        })));
     });
     let mut before = None;
     loop {
@@ -103,10 +105,12 @@ fn record_panics() {
         std::panic::set_hook(Box::new(move |panic| match Calls::current() {
             Some(Calls { shared, pid }) if pid != 0 => {
                 let state = &mut shared.lock().state;
-                let process = &state.processes[pid];
+                let process = &mut state.processes[pid];
+                process.has_panicked = true;
                 // An ended process sees impossible errors while it unwinds.
                 if process.exit.is_none() {
-                    state.panics.push(format!("a process on {} {panic}", ip(process.machine)));
+                    let machine = ip(process.machine);
+                    state.panics.push(format!("a process on {machine} {panic}"));
                 }
             }
             _ => print(panic),
@@ -119,19 +123,6 @@ fn record_panics() {
 pub struct World(Arc<Shared>);
 
 impl World {
-    /// Restricts the current thread, and the runs that it starts, to the `index`th processor that it may use. A change
-    /// of turns is several times as fast on one processor. Does nothing on systems other than Linux.
-    pub fn pin(index: usize) {
-        #[cfg(target_os = "linux")]
-        if let Ok(allowed) = rustix::thread::sched_getaffinity(None) {
-            let mut one = rustix::thread::CpuSet::new();
-            let processors = (0..rustix::thread::CpuSet::MAX_CPU).filter(|&it| allowed.is_set(it));
-            processors.cycle().nth(index).into_iter().for_each(|it| one.set(it));
-            let _ = rustix::thread::sched_setaffinity(None, &one);
-        }
-        let _ = index;
-    }
-
     /// Adds a running machine with an empty disk. Machine 1 has the address 10.0.0.1 and the name `db-1`, and so on.
     pub fn add_machine(&self) -> Machine {
         Machine { shared: Arc::clone(&self.0), index: self.0.lock().state.add_machine() }
@@ -190,7 +181,7 @@ impl World {
         let response = Arc::new(OnceLock::new());
         let (written, awaited) = (Arc::clone(&response), Arc::clone(&response));
         Calls { shared: Arc::clone(&self.0), pid }
-            .inject(move || drop(written.set(respond(request))));
+            .spawn(Box::new(move || drop(written.set(respond(request)))));
         self.0.wait(0, Box::new(move || awaited.get().is_some()), timeout);
         response.get().cloned()
     }
@@ -236,10 +227,10 @@ impl Machine {
             pid: self.shared.lock().add_process(process),
         };
         let own = calls.clone();
-        calls.inject(move || {
+        calls.spawn(Box::new(move || {
             let code = catch_unwind(AssertUnwindSafe(main)).unwrap_or(PANICKED);
             own.shared.lock().end(own.pid, Exit::Code(code));
-        });
+        }));
         Process(calls)
     }
 

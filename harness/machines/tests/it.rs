@@ -1,12 +1,13 @@
 //! Checks that the simulated machines are as harsh as real ones.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use machines::{Exit, Machine, Tree, World, simulate};
 use platform::fs::{self, File, Mode};
-use platform::thread::sleep;
+use platform::thread::{JoinHandle, is_panicking, sleep, spawn};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -109,4 +110,57 @@ fn panic_ends_only_its_process_and_is_recorded() {
     });
     assert_eq!(exit, Some(Exit::Code(101)));
     assert!(panic.is_some_and(|it| it.contains("10.0.0.1") && it.contains("the disk is on fire")));
+}
+
+#[test]
+fn each_thread_has_its_own_local_variables() {
+    platform::local! {
+        static NUMBER: Cell<u64> = Cell::new(0);
+    }
+    let numbers = in_world(1, |_| {
+        let threads = [1, 2, 3].map(|number| {
+            let add = move || {
+                NUMBER.with(|own| own.set(own.get() + number));
+                sleep(Duration::from_secs(1));
+                NUMBER.with(Cell::get)
+            };
+            spawn("adder", Box::new(add)).expect("a thread starts")
+        });
+        threads.map(|thread| thread.join().expect("no thread panics"))
+    });
+    assert_eq!(numbers, [1, 2, 3]);
+}
+
+#[test]
+fn thread_that_waits_while_it_unwinds_does_not_affect_other_threads() {
+    /// Waits for a thread that only a kill ends.
+    struct Owner(Option<JoinHandle>);
+
+    impl Drop for Owner {
+        fn drop(&mut self) {
+            assert!(is_panicking());
+            sleep(Duration::from_secs(2));
+            assert!(self.0.take().is_some_and(|thread| thread.join().is_err()));
+        }
+    }
+
+    let (is_affected, threads) = in_world(1, |world| {
+        let process = world.add_machine().spawn(&["owner"], || {
+            let _owner = Owner(spawn("sleeper", Box::new(|| sleep(Duration::MAX))).ok());
+            sleep(Duration::MAX);
+            0
+        });
+        let other = world.add_machine().spawn(&["sleeper"], || {
+            sleep(Duration::MAX);
+            unreachable!("a killed thread unwinds")
+        });
+        sleep(Duration::from_secs(1));
+        process.kill();
+        sleep(Duration::from_secs(1));
+        let is_affected = is_panicking();
+        other.kill();
+        sleep(Duration::from_secs(60));
+        (is_affected, [process, other].map(|it| it.resources()[0]))
+    });
+    assert_eq!((is_affected, threads), (false, [0, 0]));
 }

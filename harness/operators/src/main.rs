@@ -180,7 +180,6 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 /// Searches for each planted bug of the lock client. Returns `true` if one escapes.
 fn misses_planted_bugs() -> anyhow::Result<bool> {
-    machines::World::pin(0);
     for &bug in dlock::client::Bug::ALL {
         let run = |seed| Some((seed, operators::lock_client::run(seed, Some(bug)).failure?));
         let is_caused =
@@ -215,8 +214,7 @@ fn survey_in_blocks(program: Subject, args: &Args) -> anyhow::Result<bool> {
 /// Runs the seeds of `program` on all processors. Returns `true` if one has failed.
 fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
     let (totals, next, start) = (Mutex::new(Totals::default()), AtomicU64::new(0), Instant::now());
-    let work = |processor| {
-        machines::World::pin(processor);
+    let work = || {
         let offsets = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         for seed in
             offsets.take_while(|&it| it < args.seeds).map(|it| args.first_seed.wrapping_add(it))
@@ -234,8 +232,8 @@ fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
         }
     };
     std::thread::scope(|scope| {
-        for processor in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(move || work(processor));
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
         }
     });
     let Totals { runs, mistakes, operations, elapsed, failures } = totals.into_inner()?;

@@ -10,7 +10,6 @@ const SEEDS: u64 = 10_000;
 
 /// Returns the first plan that fails only if `bug` is planted. To save time, it runs only the plans that contain `step`.
 fn hunt(program: Program, bug: Bug, step: &str) -> (Plan, Report) {
-    machines::World::pin(bug as usize);
     let attempt = |sound: Plan| {
         let planted = sound.clone().with_bug(Some(bug));
         let report = run(&planted);
@@ -23,7 +22,6 @@ fn hunt(program: Program, bug: Bug, step: &str) -> (Plan, Report) {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
-    machines::World::pin(0);
     for program in Program::ALL {
         let [first, again, other] = [1, 1, 2].map(|seed| run(&Plan::draw(program, seed)));
         assert!(first.operations > 0, "{program}: {:?}", first.failure);
@@ -34,7 +32,6 @@ fn equal_seeds_give_equal_runs() {
 
 #[test]
 fn runs_with_tls_scripts_or_an_embedded_cluster_are_reproducible() {
-    machines::World::pin(1);
     let has_both = |report: &Report| {
         ["--redis", "--admins"].iter().all(|it| report.transcript[0].1.contains(it))
     };
@@ -50,7 +47,6 @@ fn runs_with_tls_scripts_or_an_embedded_cluster_are_reproducible() {
 
 #[test]
 fn runs_of_the_lock_client_are_reproducible() {
-    machines::World::pin(0);
     for seed in 0..8 {
         let [first, again] = [seed; 2].map(|seed| operators::lock_client::run(seed, None));
         assert!(first.operations > 0, "seed {seed}: {:?}", first.failure);
@@ -65,7 +61,6 @@ fn runs_of_the_lock_client_are_reproducible() {
 /// These plans have exposed faults that fewer than one seed in a thousand reaches.
 #[test]
 fn plans_with_rare_combinations_pass() {
-    machines::World::pin(1);
     for line in include_str!("plans.jsonl").lines() {
         let failure = run(&serde_json::from_str(line).expect("a plan")).failure;
         assert!(failure.is_none(), "{line}: {failure:?}");
@@ -74,7 +69,6 @@ fn plans_with_rare_combinations_pass() {
 
 #[test]
 fn embedded_application_can_be_killed_with_calls_to_a_stopped_server() {
-    machines::World::pin(0);
     let failure = operators::embedded::run(427, None).failure;
     assert!(failure.is_none(), "{failure:?}");
 }
@@ -129,7 +123,6 @@ fn operator_finds_an_unfinished_restore() {
 
 #[test]
 fn embedded_application_finds_an_unfinished_restore() {
-    machines::World::pin(0);
     let run = |seed, bug| operators::embedded::run(seed, bug).failure;
     let (seed, failure) = (0..250)
         .find_map(|seed| Some((seed, run(seed, Some(Bug::RestoresUnmarked))?)))

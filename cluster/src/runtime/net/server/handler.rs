@@ -49,7 +49,7 @@ impl ServerHandler {
 
 impl Drop for ServerHandler {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        if platform::thread::is_panicking() {
             self.workers.failure().set_panic("the connection thread panicked");
         }
     }

@@ -117,7 +117,7 @@ impl<'a> Transaction<'a> {
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
         // An unwinding thread must not block, so it leaves the reservation to lapse.
-        if !self.reserved.is_empty() && !std::thread::panicking() {
+        if !self.reserved.is_empty() && !platform::thread::is_panicking() {
             let _ = self.commit(self.access.now, BTreeMap::new(), Vec::new());
         }
     }
