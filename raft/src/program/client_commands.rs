@@ -99,7 +99,11 @@ pub(crate) struct Transfer {
 
 impl Transfer {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let leader = client(&self.whom)?.transfer(self.to).wait()?;
+        let leader = client(&self.whom)?.transfer(self.to).wait().map_err(|error| match error {
+            CallError::Unknown { .. } => anyhow::Error::new(error)
+                .context("the new leader may be down or behind (see `status`)"),
+            _ => error.into(),
+        })?;
         say!("{leader} leads")?;
         Ok(())
     }

@@ -62,7 +62,7 @@ fn check_transfer(tester: &mut Tester) -> Outcome {
     let follower = process(&site, host)?;
     site.note(format_args!("# db-{host} hangs"));
     follower.set_frozen(true);
-    tester.expect(&format!("transfer --to {id}"), 74, &[&format!("n{id}")])?;
+    tester.expect(&format!("transfer --to {id}"), 74, &[&format!("n{id}: "), "down or behind"])?;
     tester.apply(|site, mut rng| {
         Connection::open(site, &site.contacts(0))?.touch(
             site,
