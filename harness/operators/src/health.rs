@@ -8,13 +8,18 @@ use crate::procedures::ALERT;
 use crate::program::Program;
 use crate::site::{GLANCE, HostId, Id, SECOND, Site, wait};
 
+/// Parses a name such as `n3`.
+fn parse_node(name: &str) -> Option<Id> {
+    name.strip_prefix('n')?.parse().ok()
+}
+
 /// Runs a command that changes nothing through the node on `host`, and returns the rows of its table by node.
 fn table(site: &Site, host: HostId, command: &str) -> BTreeMap<Id, String> {
     let output =
         wait(&site.spawn_client(&format!("{command} --timeout 1s"), &site.address(host))).output;
     let row = |line: &str| {
         let (node, rest) = line.split_once(' ')?;
-        Some((node.strip_prefix('n')?.parse().ok()?, rest.trim().to_owned()))
+        Some((parse_node(node)?, rest.trim().to_owned()))
     };
     output.lines().filter_map(row).collect()
 }
@@ -29,7 +34,11 @@ pub(crate) fn roster(site: &Site, host: HostId) -> BTreeMap<Id, String> {
 pub(crate) fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
     match site.program {
         Program::Raft | Program::Dlock => site.metric(host, "cluster_voters").map(|it| it as usize),
-        Program::Bully => Some(table(site, host, "voters").get(&id)?.split(", ").count()),
+        Program::Bully => {
+            // The row has a message instead if the node is down or does not know the voters.
+            let row = table(site, host, "voters").remove(&id)?;
+            row.split(", ").map(parse_node).collect::<Option<Vec<_>>>().map(|it| it.len())
+        }
         Program::Quorum => {
             let count = holders(site, host).len();
             (site.metric(host, "cluster_layout_changes")? == 0).then_some(count)

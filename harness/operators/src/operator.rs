@@ -283,7 +283,7 @@ impl Operator {
 }
 
 /// Returns the directory on `host` with the journal of the directory `other`, if both have one.
-fn with_journal_of(site: &Site, host: HostId, other: &Tree) -> Option<Tree> {
+pub(crate) fn with_journal_of(site: &Site, host: HostId, other: &Tree) -> Option<Tree> {
     let (Tree::Directory(mut own), Tree::Directory(other)) =
         (site.machine(host).copy(DATA)?, other)
     else {

@@ -7,6 +7,7 @@ use cluster::Rng;
 use platform::thread::sleep;
 
 use crate::failure::Failure;
+use crate::operator::with_journal_of;
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site, option};
 use crate::{datacentres, health};
@@ -28,6 +29,7 @@ const REMEDIES: &[&str] = &[
     "does not match the key",
     "enlarge the disk",
     "expected a distinct address for each node",
+    "expected a name and nodes",
     "expected a non-empty subset of the nodes",
     "expected each node in one datacentre",
     "expected each node once",
@@ -51,12 +53,19 @@ pub(crate) fn check_refusals(site: &Site) -> Result<(), Failure> {
     }
 }
 
-/// Gives each node its own directory back.
+/// Gives each node its own directory back, or only its journal if the node asks for that.
 pub(crate) fn put_directories_back(site: &Site) {
     for host in site.hosts(|it| it.set_aside.is_some()) {
+        let (own, refusal) = site.host(host, |it| (it.set_aside.take(), it.refusal.clone()));
         site.stop(host);
-        site.note(format_args!("# the right directory is put back on db-{host}"));
-        site.machine(host).put(DATA, site.host(host, |it| it.set_aside.take()).as_ref());
+        let asks_for_journal = refusal.is_some_and(|it| it.contains("put the right journal back"));
+        let mended = own
+            .as_ref()
+            .filter(|_| asks_for_journal)
+            .and_then(|it| with_journal_of(site, host, it));
+        let part = if mended.is_some() { "journal" } else { "directory" };
+        site.note(format_args!("# the right {part} is put back on db-{host}"));
+        site.machine(host).put(DATA, mended.or(own).as_ref());
     }
 }
 
@@ -135,7 +144,7 @@ fn restart_removed(site: &Site) {
     }
 }
 
-/// Starts the lost spares in empty directories, if a refusal advises that.
+/// Starts the lost spares in empty directories, if a refusal advises that. The voters may serve meanwhile.
 fn restart_lost_spares(site: &Site) {
     let members = site.members();
     let listed = rosters(site, members.values().copied());
@@ -144,7 +153,6 @@ fn restart_lost_spares(site: &Site) {
         if let Some(id) = listed.iter().find(|it| it.1 == address).map(|it| it.0)
             && !members.contains_key(&id)
             && site.state().transcript.iter().any(|it| it.1.contains("spare can start empty"))
-            && !health::serves(site)
         {
             site.host(host, |it| it.is_lost = false);
             site.machine(host).power_on();

@@ -148,7 +148,9 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool,
     site.note(format_args!("# procedure: {:?}", step.procedure));
     site.state().given.clear();
     let mut rng = Rng::from_seed(step.seed);
-    let bystander = step.situation.map(|it| Bystander::new(site, it, rng.fork(3)));
+    // An unfinished recovery can leave two members, and both are needed for a majority.
+    let situation = step.situation.filter(|it| !it.is_degraded() || site.members().len() > 2);
+    let bystander = situation.map(|it| Bystander::new(site, it, rng.fork(3)));
     let bystander = bystander.transpose().map_err(stalled)?;
     let mut operator = Operator::new(site, rng.fork(0), step.mistake);
     operator.is_hasty = step.is_hasty;

@@ -406,7 +406,7 @@ impl Site {
     pub(crate) fn finish(&self, process: &Process) -> Outcome {
         let outcome = wait(process);
         if let Exit::Code(code @ 1..) = outcome.exit {
-            self.note(format_args!("  {} (exit code {code})", last_line(&outcome.output)));
+            self.note(format_args!("  {} (exit code {code})", error_line(&outcome.output)));
         }
         outcome
     }
@@ -464,7 +464,7 @@ impl Site {
         for (index, host) in state.hosts.iter_mut().enumerate() {
             if let Some(process) = host.process.take_if(|process| process.exit().is_some()) {
                 host.restart_at = now + RESTART_DELAY;
-                let words = last_line(&process.output()).to_owned();
+                let words = error_line(&process.output()).to_owned();
                 if let Some(Exit::Code(code @ 1..)) = process.exit()
                     && host.refusal.replace(words.clone()).as_ref() != Some(&words)
                 {
@@ -537,8 +537,10 @@ pub(crate) fn wait(process: &Process) -> Outcome {
     Outcome { exit, output: process.output() }
 }
 
-fn last_line(output: &str) -> &str {
-    output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default()
+/// Returns the message with which a process has failed. A usage error ends with further lines of help.
+fn error_line(output: &str) -> &str {
+    let usage = output.lines().find(|line| line.starts_with("error: "));
+    usage.or_else(|| output.lines().rfind(|line| !line.trim().is_empty())).unwrap_or_default()
 }
 
 pub(crate) fn option<'a>(line: &'a str, name: &str) -> Option<&'a str> {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use anyhow::ensure;
 use machines::Tree;
 
-use super::{Outcome, Tester, in_threads, same};
+use super::{Outcome, Tester, idle, in_threads, same};
 use crate::clients::{Application, Connection};
 use crate::program::Program;
-use crate::site::{DATA, HostId, SECOND};
+use crate::site::{DATA, HostId, SECOND, Site};
 
 const THREADS: u64 = 6;
 const ROUNDS: u64 = 60;
@@ -28,7 +28,6 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         return Ok(());
     }
     let hosts = Vec::from_iter(site.members().into_values());
-    let size = |host| site.machine(host).copy(&format!("{DATA}/journal")).map_or(0, |it| it.size());
     let trouble = |tester: &Tester| {
         Vec::from_iter(TROUBLE.split(' ').map(|it| (it, tester.total(&format!("cluster_{it}")))))
     };
@@ -36,7 +35,8 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         let count = |&host| Ok(tester.metrics(host)?.labelled("cluster_requests_total", outcome));
         hosts.iter().map(count).sum::<Outcome<u64>>()
     };
-    let (sizes, before) = (Vec::from_iter(hosts.iter().map(|&it| size(it))), trouble(tester));
+    let sizes = Vec::from_iter(hosts.iter().map(|&it| journal_size(&site, it)));
+    let before = trouble(tester);
     let (answered, redirected) = (requests(tester, "answered")?, requests(tester, "redirected")?);
     site.note(format_args!("# {THREADS} threads make {ROUNDS} calls each"));
     tester.apply(|site, mut rng| {
@@ -56,12 +56,19 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     ensure!(answered >= THREADS * ROUNDS, "the nodes count {answered} answered requests");
     let redirected = requests(tester, "redirected")? - redirected;
     ensure!(redirected <= 2 * hosts.len() as u64, "the nodes redirect {redirected} requests");
-    if ![Program::Raft, Program::Quorum].contains(&site.program) {
-        return Ok(());
+    if [Program::Raft, Program::Quorum].contains(&site.program) {
+        check_growth(tester, &hosts, &sizes)?;
     }
+    // A majority sets the pace, so a node with a slow disk may be far behind.
+    idle::await_rest(tester).map(drop)
+}
+
+/// Checks that the journals on `hosts` have grown only a little beyond their earlier `sizes`.
+fn check_growth(tester: &Tester, hosts: &[HostId], sizes: &[usize]) -> Outcome {
+    let site = &tester.site;
     tester.eventually(|| {
         // A snapshot that began during the load may have outlasted it, so further entries must cause another one.
-        let trickle = Application::start(&site, |site| {
+        let trickle = Application::start(site, |site| {
             let (connection, key) = (
                 Connection::open(site, &site.contacts(0))?,
                 format!("trickle-{:x}", platform::random()),
@@ -74,8 +81,8 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             let has_keys = hosts.iter().filter_map(stored).any(|it| contains(&it, b"load-"));
             ensure!(has_keys, "no value has moved to the on-disk storage");
         }
-        hosts.iter().zip(&sizes).try_for_each(|(&host, &before)| {
-            let after = size(host);
+        hosts.iter().zip(sizes).try_for_each(|(&host, &before)| {
+            let after = journal_size(site, host);
             ensure!(
                 after <= before + GROWTH_MAX,
                 "the journal on db-{host} grows from {before} to {after} bytes"
@@ -83,6 +90,10 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             Ok(())
         })
     })
+}
+
+fn journal_size(site: &Site, host: HostId) -> usize {
+    site.machine(host).copy(&format!("{DATA}/journal")).map_or(0, |it| it.size())
 }
 
 /// Returns `true` if a file in `tree` contains `text`.
