@@ -254,7 +254,8 @@ impl Operator {
             choices.swap_remove(if is_rare { 0 } else { self.rng.index(choices.len()) });
         let what = format!("{DATA} on db-{host} is replaced by {name}");
         self.slips(Mistake::WrongDirectory, &what).then(|| {
-            let own = site.machine(host).copy(DATA);
+            // An equal directory needs no repair. Putting the first one back later would be a second mistake.
+            let own = site.machine(host).copy(DATA).filter(|own| *own != tree);
             site.host(host, |it| it.set_aside = own);
             site.machine(host).put(DATA, Some(&tree));
             if name == WITHOUT_JOURNAL {
