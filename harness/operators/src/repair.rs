@@ -95,7 +95,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         if round == ROUNDS / 2 {
             restart_moved(site);
             restart_removed(site);
-            restart_lost_spares(site);
+            restart_missing_spares(site);
         }
         members.iter().for_each(|(&id, &host)| forget_mistyped_voter(site, id, host));
         members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
@@ -144,11 +144,12 @@ fn restart_removed(site: &Site) {
     }
 }
 
-/// Starts the lost spares in empty directories, if a refusal advises that. The voters may serve meanwhile.
-fn restart_lost_spares(site: &Site) {
+/// Starts the missing spares in empty directories, if a refusal advises that. The voters may serve meanwhile. A former
+/// member is such a spare if an old command line has listed it again.
+fn restart_missing_spares(site: &Site) {
     let members = site.members();
     let listed = rosters(site, members.values().copied());
-    for host in site.hosts(|it| it.is_lost) {
+    for host in site.hosts(|it| it.is_lost || !it.is_enabled) {
         let address = site.address(host);
         if let Some(id) = listed.iter().find(|it| it.1 == address).map(|it| it.0)
             && !members.contains_key(&id)
