@@ -43,6 +43,8 @@ pub(crate) struct Disk {
     /// The number of those records that only record the start, once the node has booted.
     of_boot: OnceLock<u64>,
     has_stored_voters: AtomicBool,
+    /// Whether the last attempt to create [`RECONFIGURED_FILE`] has failed.
+    lacks_marker: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -108,6 +110,7 @@ impl Disk {
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
             has_stored_voters: platform::fs::exists(&directory.join(RECONFIGURED_FILE)).into(),
+            lacks_marker: AtomicBool::new(false),
         })
     }
 
@@ -228,7 +231,19 @@ impl Disk {
         if self.has_stored_voters.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
-        data_dir::create_marker(&self.directory, RECONFIGURED_FILE)
+        self.create_marker()
+    }
+
+    /// Repeats a failed [`note_stored_voters`](Self::note_stored_voters). Without its file, the next start would refuse
+    /// the current list of nodes.
+    pub(crate) fn retry_stored_voters(&self) -> Result<(), DataDirError> {
+        if self.lacks_marker.load(Ordering::Relaxed) { self.create_marker() } else { Ok(()) }
+    }
+
+    fn create_marker(&self) -> Result<(), DataDirError> {
+        let created = data_dir::create_marker(&self.directory, RECONFIGURED_FILE);
+        self.lacks_marker.store(created.is_err(), Ordering::Relaxed);
+        created
     }
 
     /// Notes that the node has written a record, so that the next save advances the tick.

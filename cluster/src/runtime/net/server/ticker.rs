@@ -84,5 +84,5 @@ fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
     if let Some(mark) = disk.save()? {
         server.peers.latest().links().for_each(|(_, link)| link.announce(mark));
     }
-    server.assign_lineage()
+    server.assign_lineage().and(disk.retry_stored_voters())
 }
