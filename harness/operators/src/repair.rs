@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::Rng;
 use platform::thread::sleep;
@@ -275,8 +276,23 @@ fn relist_holders(site: &Site, refusal: &str) {
     }
 }
 
+/// Removes the obstacles to a change of the layout that has not completed in several rounds.
+fn unblock_layout(site: &Site, listed: &BTreeSet<(Id, String)>) {
+    // The change may wait for a new node, which waits for a lost spare. That spare cannot be forgotten meanwhile.
+    if !site.hosts(|it| it.is_lost).is_empty() {
+        site.run(0, "layout --abort");
+    }
+    // A member warns about a leaving node that its list omits too early.
+    let warnings = site.world.log_since(Duration::ZERO);
+    for (id, address) in listed.iter().filter(|it| !site.members().contains_key(&it.0)) {
+        if warnings.iter().any(|it| it.contains(&format!("n{id} is no peer of"))) {
+            site.run(0, &format!("members add {id}={address}"));
+        }
+    }
+}
+
 /// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
-fn repair_members(site: &Site, may_abort: bool) -> Result<(), Failure> {
+fn repair_members(site: &Site, is_stuck: bool) -> Result<(), Failure> {
     let (members, wanted) = (site.members(), site.wanted_roster());
     let listed = rosters(site, members.values().copied());
     check_announced(site, &listed)?;
@@ -294,9 +310,8 @@ fn repair_members(site: &Site, may_abort: bool) -> Result<(), Failure> {
         if changed.output.contains("add them to the list") {
             relist_holders(site, &changed.output);
         }
-        // The change may wait for a new node, which waits for a lost spare. That spare cannot be forgotten meanwhile.
-        if may_abort && !changed.is_success() && !site.hosts(|it| it.is_lost).is_empty() {
-            site.run(0, "layout --abort");
+        if is_stuck && !changed.is_success() {
+            unblock_layout(site, &listed);
         }
     }
     // The nodes log a warning that names a voter without an address.
