@@ -7,7 +7,7 @@ use platform::thread::sleep;
 
 use crate::health;
 use crate::operator::{Operator, Stalled};
-use crate::plan::Mistake;
+use crate::plan::{Mistake, Procedure};
 use crate::program::Program;
 use crate::settings::with_other_setting;
 use crate::site::{DATA, HostId, Id, SECOND, Site, listing, option, wait};
@@ -99,7 +99,9 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
         return add(operator);
     }
     operator.rng.shuffle(&mut lost);
-    let tolerates_two = may_lose_two && lost.len() >= 5;
+    // Two of four nodes would be a lost majority.
+    let leaving = usize::from(operator.is_prone_to(Mistake::Overlap(Procedure::Remove)));
+    let tolerates_two = may_lose_two && lost.len() - leaving >= 5;
     lost.truncate(if tolerates_two && (wants_two || operator.coin()) { 2 } else { 1 });
     for (id, host) in &mut lost {
         if operator.rng.below(3) == 0 {
