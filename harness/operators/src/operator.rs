@@ -255,7 +255,8 @@ impl Operator {
         let what = format!("{DATA} on db-{host} is replaced by {name}");
         self.slips(Mistake::WrongDirectory, &what).then(|| {
             // An equal directory needs no repair. Putting the first one back later would be a second mistake.
-            let own = site.machine(host).copy(DATA).filter(|own| *own != tree);
+            let own =
+                site.machine(host).copy(DATA).filter(|own| *own != tree || name == WITHOUT_JOURNAL);
             site.host(host, |it| it.set_aside = own);
             site.machine(host).put(DATA, Some(&tree));
             if name == WITHOUT_JOURNAL {
