@@ -102,7 +102,7 @@ impl<T> From<thread::JoinHandle<T>> for JoinHandle<T> {
     }
 }
 
-/// Declares a [`Local`], with the syntax of [`std::thread_local`].
+/// Declares one [`Local`], as `static NAME: Type = value;`.
 #[macro_export]
 macro_rules! local {
     ($(#[$attribute:meta])* static $name:ident: $type:ty = $value:expr;) => {
