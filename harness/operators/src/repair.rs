@@ -94,6 +94,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         }
         site.note(format_args!("# repair: {problem}"));
         if round == ROUNDS / 2 {
+            adopt_listed_ports(site);
             restart_moved(site);
             restart_removed(site);
             restart_missing_spares(site);
@@ -119,6 +120,24 @@ pub(crate) fn finish_zone_change(site: &Site) {
             site.start(host, &line);
         }
         site.host(host, |it| it.right_line = line);
+    }
+}
+
+/// Corrects the options of the members that warn that the roster gives them another port, and that no command can reach.
+fn adopt_listed_ports(site: &Site) {
+    let log = site.world.log_since(Duration::ZERO);
+    for (id, host) in site.members() {
+        let given = site.address(host);
+        let (name, _) = given.rsplit_once(':').expect("an address has a port");
+        let warning = format!("node=n{id} given={given} listed={name}:");
+        let port = |line: &String| line.split_once(&warning)?.1.trim().parse().ok();
+        if let Some(port) = log.iter().rev().find_map(port)
+            && health::roster(site, host).is_empty()
+        {
+            site.host(host, |it| it.port = port);
+            let listed = site.address(host);
+            site.host(host, |it| it.right_line = it.right_line.replace(&given, &listed));
+        }
     }
 }
 

@@ -96,6 +96,11 @@ pub(super) fn moved(node: NodeId, to: &Address) {
     warn!(target: "cluster::net", %node, %to, "this node was moved: restart it at the new address");
 }
 
+/// Logs that the node starts at the address in its stored roster, although its configuration has another one.
+pub(super) fn overridden(node: NodeId, given: &Address, listed: &Address) {
+    warn!(target: "cluster::net", %node, %given, %listed, "the roster overrides this node's address: correct its options, or use `members move`");
+}
+
 /// Logs that a peer's changes cannot be stored. The node retries every second.
 pub(super) fn roster_unsaved(node: NodeId, error: &str) {
     warn!(target: "cluster::net", %node, error, "cannot save the roster: still using the earlier addresses");

@@ -158,6 +158,11 @@ impl Setup {
         let (listed, mut members) = self.validate_roster(&*protocol, &file.roster())?;
         // The cluster must check the given address, or a mistyped id would take over another node's entry.
         let own = given.address(self.here).filter(|_| joining.is_some()).cloned().unwrap_or(listed);
+        if let Some(other) =
+            given.address(self.here).filter(|it| it.is_connectable() && **it != own)
+        {
+            logging::overridden(self.here, other, &own);
+        }
         // No other cluster can list a port that the system has yet to choose.
         let is_alone = members.count() == 1 && own.is_connectable() && !file.changes.has_changes();
         let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
