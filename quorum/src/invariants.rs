@@ -28,7 +28,8 @@ pub struct Violation {
 ///
 /// In each state:
 ///
-/// 1. A node holds only keys for which it is a replica, and no entry has version zero.
+/// 1. A node holds only keys and promises for which it is a replica. No entry has version zero, and a promise is higher
+///    than the entry's version.
 /// 2. A node stays within its hint limits, and stores no hint for itself.
 ///
 /// Across successive states:
@@ -204,6 +205,7 @@ impl Monitor {
             note_value(&mut self.values, key, &slot.entry)?;
         }
         seen.check_nothing_vanished(replica)?;
+        check_promises(replica)?;
         if seen.hints != replica.hints().revision() {
             check_hints(&mut self.values, replica)?;
         }
@@ -295,6 +297,20 @@ impl Seen {
         let what = format!("{} has lost its entry for {key}", replica.id());
         Err(Violation { guarantee: "versions never go back", what })
     }
+}
+
+fn check_promises(replica: &Replica) -> Result<(), Violation> {
+    let is_settled = !replica.parts.layout.is_layout_changing(&replica.common);
+    for record in replica.parts.replica.promises().records() {
+        if let Record::Promised { key, ballot } | Record::Inherited { key, ballot } = record
+            && (ballot <= replica.storage().version(&key)
+                || is_settled && !replica.common.keeps(&key))
+        {
+            let what = format!("{} keeps the promise {ballot:?} for {key}", replica.id());
+            return Err(Violation { guarantee: "placement", what });
+        }
+    }
+    Ok(())
 }
 
 fn check_hints(

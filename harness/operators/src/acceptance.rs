@@ -7,7 +7,10 @@
 mod backups;
 mod candidates;
 mod catalogue;
+mod certificates;
 mod commands;
+mod copies;
+mod deadlines;
 mod disks;
 mod failover;
 mod idle;
@@ -37,7 +40,7 @@ use crate::site::{GLANCE, HostId, Id, Site, option};
 use crate::telemetry::Metrics;
 
 /// The number of tests that a run draws.
-const DRAWN: usize = 4;
+const DRAWN: usize = 5;
 /// The time within which a healthy cluster must complete its background work. With the small limits of a simulation,
 /// `quorum` may compare only eight keys per second.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,6 +80,8 @@ fn tests(site: &Site) -> Vec<Test> {
         ),
         (1, ("a stalled disk is handled wrongly", disks::check_stall)),
         (1, ("a lost disk is handled wrongly", disks::check)),
+        (2, ("an old copy is handled wrongly", copies::check)),
+        (1, ("a timeout is not kept", deadlines::check)),
         (1, ("a damaged log is handled wrongly", disks::check_damage)),
         (
             is_raft + 2 * is_raft * has_redis,
@@ -91,7 +96,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (is_quorum, ("concurrent writes misbehave", store::check_contention)),
         (3 * has_redis, ("the Redis port misbehaves", redis::check)),
         (3 * has_redis, ("a Redis command fails without a fault", redis::check_random)),
-        (3 * has_tls, ("a certificate is handled wrongly", strangers::check_certificate)),
+        (3 * has_tls, ("a certificate is handled wrongly", certificates::check)),
     ];
     weighted.into_iter().flat_map(|(count, test)| std::iter::repeat_n(test, count)).collect()
 }
@@ -136,6 +141,11 @@ impl Tester {
     /// Returns `true` if the cluster has a leader even without clients.
     fn has_leader(&self) -> bool {
         self.site.program != Program::Quorum && !self.site.options.contains("--candidates")
+    }
+
+    /// Returns the exit code of `status` for a healthy cluster.
+    fn status_code(&self) -> u8 {
+        u8::from(self.site.program == Program::Bully && !self.has_leader())
     }
 
     fn leader(&self) -> Outcome<(Id, HostId)> {

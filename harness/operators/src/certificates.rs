@@ -1,6 +1,7 @@
 //! The certificates of a site with TLS.
 
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use machines::{Machine, Tree};
 use testkit::{Authority, Credentials};
@@ -42,8 +43,16 @@ pub(crate) fn issue(name: &str) -> [(String, Tree); 2] {
     issue_by(&AUTHORITY, name)
 }
 
+/// Like [`issue`], for a certificate that expires at `expiry`.
+pub(crate) fn issue_until(name: &str, expiry: SystemTime) -> [(String, Tree); 2] {
+    files(name, AUTHORITY.certify_until(name, expiry).expect("a valid name"))
+}
+
 fn issue_by(authority: &Authority, name: &str) -> [(String, Tree); 2] {
-    let Credentials { certificate, key } = authority.certify(name).expect("a valid name");
+    files(name, authority.certify(name).expect("a valid name"))
+}
+
+fn files(name: &str, Credentials { certificate, key }: Credentials) -> [(String, Tree); 2] {
     [("pem", certificate), ("key", key)]
         .map(|(suffix, text)| (format!("/{name}.{suffix}"), Tree::File(text.into())))
 }

@@ -134,6 +134,13 @@ impl<T: Send + 'static> Application<T> {
         Self { process, result }
     }
 
+    /// Suspends the application for `span`.
+    pub(crate) fn pause(&self, span: Duration) {
+        self.process.set_frozen(true);
+        sleep(span);
+        self.process.set_frozen(false);
+    }
+
     /// Waits for the result of the check.
     pub(crate) fn finish(self) -> anyhow::Result<T> {
         self.process.wait(CHECK_TIMEOUT);

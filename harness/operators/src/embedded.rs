@@ -8,6 +8,7 @@ mod clients;
 mod divergence;
 mod history;
 mod list;
+mod mismatch;
 mod restore;
 mod servers;
 mod serving;
@@ -57,6 +58,7 @@ fn supervise(world: &World, history: &Arc<History>, mut rng: Rng) -> Result<(), 
         supervisor.sometimes_cut_power(&mut rng);
     }
     if settings.kind == Kind::DurableServers && settings.nodes >= 3 {
+        mismatch::run(&supervisor, &mut rng)?;
         supervisor.complete(
             &supervisor.spawn("the application with a changed state", divergence::main),
         )?;

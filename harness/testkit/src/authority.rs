@@ -59,6 +59,14 @@ impl Authority {
         issue(&self.issuer, &with_serial(CertificateParams::new([host.to_owned()])?))
     }
 
+    /// Like [`certify`](Self::certify), but the certificate expires at `expiry`.
+    pub fn certify_until(&self, host: &str, expiry: SystemTime) -> Result<Credentials, Error> {
+        let mut params = with_serial(CertificateParams::new([host.to_owned()])?);
+        params.not_after =
+            date_time_ymd(1970, 1, 1) + expiry.duration_since(UNIX_EPOCH).unwrap_or_default();
+        issue(&self.issuer, &params)
+    }
+
     /// Returns the path of `file` in the temporary directory. The authority's own certificate is `ca.pem`.
     pub fn path(&self, file: &str) -> PathBuf {
         let directory = self.directory.get_or_init(|| {
@@ -83,10 +91,7 @@ impl Authority {
 
     /// Like [`sign`](Self::sign), but the certificate expires at `expiry`.
     pub fn sign_until(&self, name: &str, host: &str, expiry: SystemTime) {
-        let mut params = for_host(host);
-        params.not_after =
-            date_time_ymd(1970, 1, 1) + expiry.duration_since(UNIX_EPOCH).expect("after 1970");
-        self.sign_with(name, &params);
+        self.write(name, self.certify_until(host, expiry).expect("a certificate"));
     }
 
     /// Like [`sign`](Self::sign), but with an intermediate that expires at the end of `year`, before the certificate

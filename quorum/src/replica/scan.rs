@@ -75,6 +75,8 @@ impl LocalReplica {
         let bytes_max = page_bytes_max().min(env.config.entry_bytes_max());
         let (mut entries, mut bytes, mut passed) = (Vec::new(), 0, None);
         for (looked_at, (key, found)) in self.known_after(after).enumerate() {
+            // The next page begins after the last key of this one.
+            debug_assert!(entries.last().is_none_or(|it: &(Key, _, _)| it.0 < key));
             let (is_wanted, promised) = (is_wanted(&key), self.promises.promise(&key));
             let found = found.filter(|_| is_wanted);
             let size = found.as_ref().map_or(key.as_str().len(), |it| it.header.row.bytes())

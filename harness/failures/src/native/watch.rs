@@ -92,6 +92,11 @@ impl<S: RegisterMachine> NativeClient<Service<S>> for WatchClient {
                 let commands: Vec<_> = batch.iter().map(|it| Digest::of(&it.command)).collect();
                 self.learn(after, upto, &commands)
             }
+            Some(ServiceReply::Compacted(oldest)) if oldest <= after => {
+                let what =
+                    format!("a watch from {after} lags, although the log begins at {oldest}");
+                broken(Guarantee::ExactlyOnce, what)
+            }
             _ => Ok(()),
         }
     }

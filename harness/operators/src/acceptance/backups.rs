@@ -1,7 +1,10 @@
 //! Checks that a backup is either complete, or fails and leaves nothing behind.
 
+use std::io;
+
 use anyhow::ensure;
 use machines::Tree;
+use raft::backup::Reader;
 
 use super::{Outcome, Tester, judge, same};
 use crate::certificates::READER;
@@ -28,12 +31,20 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     same("the files after failed backups", terminal.copy(DIRECTORY), Some(Tree::empty()))?;
 
     let piped = site.begin(0, "backup -");
-    judge("backup -", site.finish(&piped), 0, &[])?;
-    let file = Tree::File(piped.standard_output());
+    let report = judge("backup -", site.finish(&piped), 0, &[])?;
+    let bytes = piped.standard_output();
+    let file = Tree::File(bytes.clone());
     terminal.put(FILE, Some(&file));
     tester.expect(&backup, failed, &[FILE, "exists"])?;
     ensure!(terminal.copy(FILE).as_ref() == Some(&file), "a backup overwrites {FILE}");
     let (_, host) = tester.any_member();
     site.machine(host).put("/piped", Some(&file));
-    judge("verify", site.run(host, "verify /piped"), 0, &[]).map(drop)
+    let summary = judge("verify", site.run(host, "verify /piped"), 0, &[])?;
+    if site.program.has_log() {
+        ensure!(report.contains(summary.trim()), "`backup` reports another file than {summary:?}");
+        let mut state = Reader::new(&bytes[..], &site.program.to_string())?;
+        let size = io::copy(&mut state, &mut io::sink())?;
+        ensure!(summary.starts_with(&format!("{size} bytes ")), "{size} bytes give {summary:?}");
+    }
+    Ok(())
 }

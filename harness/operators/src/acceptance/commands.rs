@@ -3,8 +3,8 @@
 use anyhow::ensure;
 
 use super::{Outcome, Tester, judge, row};
-use crate::certificates::ADMIN;
-use crate::program::Program;
+use crate::certificates::{self, ADMIN};
+use crate::program::{Program, REDIS_PORT};
 use crate::site::{CLUSTER, DATA, SECOND, wait};
 
 /// The number of invalid command lines that a test tries.
@@ -14,6 +14,10 @@ const NODES: &str = "--nodes 1=db-91:7001,2=db-92:7001,3=db-93:7001";
 /// Invalid options of `run` for all programs, each with a text that the refusal must contain.
 const INVALID: &[(&str, &str)] = &[
     ("--buffer-max 1MB", "expected 128 to 65536 MiB"),
+    ("--buffer-max 512kB", "expected 128 to 65536 MiB"),
+    ("--buffer-max 1000b", "expected 128 to 65536 MiB"),
+    ("--buffer-max 65GiB", "expected 128 to 65536 MiB"),
+    ("--buffer-max 1T", "expected 128 to 65536 MiB"),
     ("--buffer-max lots", "such as 512MiB"),
     ("--clients-max 0", "--clients-max"),
     ("--clients-max 1,5", "--clients-max"),
@@ -85,6 +89,7 @@ fn invalid_lines() -> Vec<(String, &'static str)> {
 
 pub(super) fn check(tester: &mut Tester) -> Outcome {
     check_invalid(tester)?;
+    check_open_redis_port(tester)?;
     check_spellings(tester)?;
     check_other_cluster(tester)?;
     check_manual(tester)?;
@@ -137,6 +142,21 @@ fn check_invalid(tester: &mut Tester) -> Outcome {
     Ok(())
 }
 
+/// Checks that a public Redis port is refused without a password, even if it has TLS.
+fn check_open_redis_port(tester: &mut Tester) -> Outcome {
+    let (site, host) = (tester.site.clone(), tester.site.new_host());
+    if !matches!(site.program, Program::Raft | Program::Quorum) {
+        return Ok(());
+    }
+    let [_, certificate, key] = certificates::provide(&site.machine(host), "cache");
+    let tls = [String::new(), format!("--redis-tls-cert {certificate} --redis-tls-key {key}")];
+    let command = format!(
+        "run --cluster {CLUSTER} --id 1 {NODES} --data {DATA} --listen 127.0.0.1:7001 --redis 0.0.0.0:{REDIS_PORT} {}",
+        tls[tester.rng.index(2)]
+    );
+    judge(&command, site.run(host, &command), 2, &["--redis-password-file"]).map(drop)
+}
+
 /// Types `status` with other separators, cases and line endings.
 fn check_spellings(tester: &mut Tester) -> Outcome {
     let site = tester.site.clone();
@@ -155,7 +175,7 @@ fn check_spellings(tester: &mut Tester) -> Outcome {
         site.wanted_roster().into_iter().map(|(id, address)| format!("{prefix}{id}={address}"));
     let (contacts, command) =
         (Vec::from_iter(entries).join(separator) + end, format!("status {timeout}"));
-    let code = u8::from(site.program == Program::Bully && !tester.has_leader());
+    let code = tester.status_code();
     let typed = format!("{command:?} with {contacts:?}");
     let table = judge(&typed, wait(&site.spawn_client(&command, &contacts)), code, &[])?;
     site.members().keys().try_for_each(|id| row(&table, &format!("n{id}")).map(drop))

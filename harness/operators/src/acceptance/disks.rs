@@ -53,7 +53,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
 }
 
 /// Starts the empty node `id` with `--join`. It keeps its priorities, which its peers have too.
-fn rejoin(site: &Site, id: Id, host: HostId) {
+pub(super) fn rejoin(site: &Site, id: Id, host: HostId) {
     let (old, new) = (site.host(host, |it| it.line.clone()), site.joining_line(id, host));
     match [&old, &new].map(|line| option(line, "--priorities")) {
         [Some(kept), Some(drawn)] => site.start(host, &new.replace(drawn, kept)),

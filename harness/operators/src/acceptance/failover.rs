@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::Rng;
+use machines::{Exit, Process};
 use platform::thread::sleep;
 
 use super::{Outcome, Tester, row};
@@ -15,6 +16,9 @@ use crate::site::{HostId, SECOND, Site};
 
 /// The election timeout of `raft` and `dlock`, and three quarters of that of `bully`.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// The time within which a node hands over and exits.
+const STOP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Absence {
@@ -55,9 +59,9 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     site.note(format_args!("# db-{host}: {absence:?}"));
     match absence {
         Absence::Stop => {
-            ensure!(site.stop(host), "n{id} does not stop cleanly");
-            let elapsed = site.world.elapsed() - start;
-            ensure!(elapsed < 2 * SECOND, "n{id} takes {elapsed:?} to stop");
+            check_unready(tester, host, &process)?;
+            let exit = process.exit();
+            ensure!(exit == Some(Exit::Code(0)), "n{id} ends with {exit:?} within {STOP_MAX:?}");
             tester.expect_log(host, start, "INFO stopped", 1)?;
         }
         Absence::Kill => site.host(host, |it| {
@@ -90,6 +94,18 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         super::same("the warnings after a planned restart", log, [""; 0])?;
     }
     tester.start(&[])
+}
+
+/// Sends `SIGTERM` to the node on `host`. It must not be ready while it hands over, so that load balancers avoid it.
+fn check_unready(tester: &Tester, host: HostId, process: &Process) -> Outcome {
+    let (site, start) = (&tester.site, tester.site.world.elapsed());
+    site.host(host, |it| it.is_enabled = false);
+    process.terminate();
+    while process.wait(SECOND / 200).is_none() && site.world.elapsed() < start + STOP_MAX {
+        let is_told = tester.log(host, start).iter().any(|it| it.contains("told to stop"));
+        ensure!(!is_told || !site.is_ready(host), "db-{host} is ready while it stops");
+    }
+    Ok(())
 }
 
 /// Keeps several calls in flight from now on, for as long as a node needs to stop. None of them may fail.

@@ -201,8 +201,7 @@ fn check_quiet(tester: &Tester, before: &[Node]) -> Outcome {
 /// Compares the output of `status` with the metrics.
 fn check_status(tester: &Tester, nodes: &[Node]) -> Outcome {
     let leader = nodes.iter().find(|it| it.get("leader") == 1).map(|it| it.id);
-    let is_healthy = leader.is_some() || tester.site.program == Program::Quorum;
-    let table = tester.expect("status", u8::from(!is_healthy), &["node", "address"])?;
+    let table = tester.expect("status", tester.status_code(), &["node", "address"])?;
     ensure!(!table.contains("warning"), "`status` prints {table:?}");
     for node in nodes {
         let (name, number) = (format!("n{}", node.id), |name| node.get(name).to_string());

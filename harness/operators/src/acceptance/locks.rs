@@ -18,9 +18,10 @@ use crate::site::{SECOND, Site, wait};
 const SLACK: Duration = Duration::from_millis(400);
 
 pub(super) fn check(tester: &mut Tester) -> Outcome {
-    match tester.rng.below(3) {
+    match tester.rng.below(4) {
         0 => tester.apply(|site, rng| check_queue(site, rng)),
         1 => tester.apply(|site, _| check_both_clients(site)),
+        2 => check_paused_waiter(tester),
         _ => check_listings(tester),
     }
 }
@@ -101,6 +102,32 @@ fn check_queue(site: &Site, mut rng: Rng) -> Outcome {
         "the tokens do not increase"
     );
     Ok(second.release(&last).wait()?)
+}
+
+/// Suspends a waiter until it has left the queue. It must queue again, and receive the lock when the lease ends.
+fn check_paused_waiter(tester: &mut Tester) -> Outcome {
+    let (name, ttl) = (format!("paused-{:x}", tester.rng.next()), 20 * SECOND);
+    let application = Application::start(&tester.site, move |site| {
+        let [holder, waiter] = owners(site)?;
+        let (start, _lease) = (platform::now(), holder.try_acquire(&*name, Some(ttl)).wait()?);
+        let lease = waiter.acquire(&*name, Some(SECOND), 3 * ttl).wait()?;
+        ensure!(platform::since(start) >= ttl, "the lock passes on early");
+        Ok(waiter.release(&lease).wait()?)
+    });
+    let waiters = |expected| {
+        same(
+            "the waiters",
+            tester.site.metric(tester.leader()?.1, "cluster_waiters"),
+            Some(expected),
+        )
+    };
+    sleep(2 * SECOND);
+    waiters(1)?;
+    application.pause(ttl / 2);
+    waiters(0)?;
+    sleep(2 * SECOND);
+    waiters(1)?;
+    application.finish()
 }
 
 /// Passes a lock between `Locks` and clients that connect by URL.

@@ -8,7 +8,7 @@ use quorum::{Condition, Context, Error, Key, Keyspace, Level, Request, Store, St
 
 use super::{Outcome, Tester, row, same};
 use crate::clients::Application;
-use crate::site::{CALL_TIMEOUT, SECOND, Site};
+use crate::site::{CALL_TIMEOUT, HostId, SECOND, Site};
 
 /// The keyspaces in which a deleted key leaves nothing behind. Cells and siblings keep their metadata.
 const FORGETFUL: [Keyspace; 2] = [Keyspace::Register, Keyspace::Latest];
@@ -116,6 +116,7 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
     let (site, (_, host)) = (tester.site.clone(), tester.any_member());
     let (before, count) = (totals(tester, Keyspace::Register)?[0], 12);
     site.stop(host);
+    let dropped = tester.total("cluster_hints_dropped");
     sleep(2 * SECOND);
     tester.apply(move |site, mut rng| {
         let (store, copies) = (store(site)?, site.members_min());
@@ -142,11 +143,32 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
         );
         Ok(())
     })?;
-    tester.start(&[host])?;
     let expected = before + count * site.members_min();
+    // A coordinator may store its hint only when the request times out.
+    sleep(2 * SECOND);
+    site.start(host, &site.host(host, |it| it.line.clone()));
+    check_hints(tester, host, dropped)?;
+    tester.start(&[])?;
     tester.eventually(|| {
         same("the copies after the repair", totals(tester, Keyspace::Register)?[0], expected)
     })
+}
+
+/// Checks that the restarted node on `host` has all its keys as soon as its peers have delivered their hints,
+/// unless they have dropped further ones since the count `dropped`.
+fn check_hints(tester: &Tester, host: HostId, dropped: u64) -> Outcome {
+    let (site, start) = (&tester.site, tester.site.world.elapsed());
+    while site.metric(host, "cluster_up") != Some(1) || tester.total("cluster_hints") > 0 {
+        ensure!(site.world.elapsed() < start + 20 * SECOND, "the hints are not delivered");
+        sleep(SECOND / 100);
+    }
+    let copies = tester.total("cluster_keys");
+    ensure!(
+        copies.is_multiple_of(site.members_min() as u64)
+            || tester.total("cluster_hints_dropped") > dropped,
+        "after the last hint, the nodes have {copies} copies"
+    );
+    Ok(())
 }
 
 /// Sends concurrent writes to one key through all nodes.

@@ -1,4 +1,4 @@
-//! Checks the handling of connections that are no clients, of other clusters, and of certificates that cannot be used.
+//! Checks the handling of connections that are no clients, and of other clusters.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -6,10 +6,9 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, ensure};
 use cluster::net::Limits;
-use machines::Tree;
 
 use super::{Outcome, Tester, judge, same};
-use crate::site::{CLUSTER, HostId, Id, SECOND, wait};
+use crate::site::{SECOND, wait};
 use crate::socket::Socket;
 
 /// The first bytes of a load balancer's check, a Redis client, a TLS client, an SSH client, a node of a future protocol
@@ -84,7 +83,7 @@ fn await_end(mut socket: Socket, deadline: std::time::Instant) -> Outcome {
 pub(super) fn check_namesake(tester: &mut Tester) -> Outcome {
     let site = tester.site.clone();
     let (host, members) = (site.new_host(), site.wanted_roster());
-    let (address, code) = (site.address(host), status_code(tester));
+    let (address, code) = (site.address(host), tester.status_code());
     site.note(format_args!("# db-{host} runs another cluster with the same name"));
     let namesake = site.spawn_node(&site.machine(host), &format!("--id 98 --nodes 98={address}"));
     tester.eventually(|| same("the other cluster's readiness", site.is_ready(host), true))?;
@@ -110,90 +109,5 @@ pub(super) fn check_namesake(tester: &mut Tester) -> Outcome {
     ensure!(!by_seeds.contains("n98"), "`status` prints {by_seeds:?}");
     ensure!(by_ids.contains("different clusters"), "`status` prints {by_ids:?}");
     namesake.kill();
-    Ok(())
-}
-
-fn status_code(tester: &Tester) -> u8 {
-    u8::from(tester.site.program == crate::Program::Bully && !tester.has_leader())
-}
-
-/// Damages a node's certificate file. The node must keep serving, and report the problem until it is repaired.
-pub(super) fn check_certificate(tester: &mut Tester) -> Outcome {
-    let (site, (id, host)) = (tester.site.clone(), tester.any_member());
-    let path = format!("/n{id}.{CLUSTER}.{}", ["pem", "key"][tester.rng.index(2)]);
-    let Some(Tree::File(intact)) = site.machine(host).copy(&path) else {
-        anyhow::bail!("{path} is missing")
-    };
-    let start = site.world.elapsed();
-    let damaged = [None, Some(Vec::new()), Some(intact[..intact.len() / 2].to_vec())];
-    let damaged = damaged[tester.rng.index(damaged.len())].clone();
-    // An editor on Windows saves the repaired file.
-    let text = str::from_utf8(&intact)?.replace('\n', "\r\n");
-    let repaired = match tester.rng.below(2) {
-        0 => format!("\u{feff}{text}").into_bytes(),
-        _ => format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-    };
-    let code = status_code(tester);
-    for (contents, has_failed) in [(damaged, 1), (Some(repaired), 0)] {
-        site.note(format_args!(
-            "# {path} on db-{host} is {}",
-            ["repaired", "damaged"][has_failed as usize]
-        ));
-        site.machine(host).put(&path, contents.map(Tree::File).as_ref());
-        let table = tester.expect("status", code, &[])?;
-        ensure!(!table.contains("certificate"), "`status` prints {table:?}");
-        let metrics = tester.metrics(host)?;
-        same(
-            "the failure to reload",
-            metrics.get("cluster_certificate_reload_failed"),
-            Some(has_failed),
-        )?;
-        let expiry = metrics.get("cluster_certificate_expiry_timestamp_seconds").unwrap_or(0);
-        let now = platform::wall_clock().duration_since(std::time::UNIX_EPOCH)?.as_secs();
-        ensure!(expiry > now, "the certificate expires at {expiry}");
-    }
-    tester.expect_log(host, start, &path, 2)?;
-    ensure!(
-        !tester.log(host, Default::default()).concat().contains("expires soon"),
-        "a valid certificate causes a warning"
-    );
-    // A run may draw this test again.
-    site.machine(host).put(&path, Some(&Tree::File(intact)));
-    check_wrong_renewal(tester, id, host)?;
-    check_foreign_certificate(tester)
-}
-
-/// Gives a node the certificate of another node, or another authority. The node must keep its credentials.
-fn check_wrong_renewal(tester: &mut Tester, id: Id, host: HostId) -> Outcome {
-    let machine = tester.site.machine(host);
-    let wrong = if tester.rng.below(2) == 0 {
-        tester.site.note(format_args!("# db-{host} receives the certificate of n98"));
-        let own = ["pem", "key"].map(|suffix| format!("/n{id}.{CLUSTER}.{suffix}"));
-        let files = crate::certificates::issue(&format!("n98.{CLUSTER}")).map(|it| it.1);
-        Vec::from_iter(own.into_iter().zip(files))
-    } else {
-        tester.site.note(format_args!("# a new authority overwrites the old one on db-{host}"));
-        vec![crate::certificates::foreign_authority()]
-    };
-    let intact = Vec::from_iter(wrong.iter().map(|(path, _)| (path, machine.copy(path))));
-    wrong.iter().for_each(|(path, file)| machine.put(path, Some(file)));
-    let table = tester.expect("status", status_code(tester), &[])?;
-    ensure!(!table.contains("certificate"), "`status` prints {table:?}");
-    let has_failed = tester.metrics(host)?.get("cluster_certificate_reload_failed");
-    intact.iter().for_each(|(path, file)| machine.put(path, file.as_ref()));
-    same("the failure to reload", has_failed, Some(1))
-}
-
-fn check_foreign_certificate(tester: &Tester) -> Outcome {
-    let (site, before) = (&tester.site, tester.total("cluster_net_refused_certificate"));
-    crate::certificates::provide_foreign(&site.machine(0), "guest");
-    site.note("# a client has a certificate of another authority");
-    judge(
-        "status",
-        wait(&site.spawn_as("guest", "status", &site.contacts(0))),
-        77,
-        &["certificate"],
-    )?;
-    ensure!(tester.total("cluster_net_refused_certificate") > before, "no node counts the refusal");
     Ok(())
 }

@@ -33,6 +33,10 @@ const BOOTS_MAX: usize = 256;
 /// The number of disks remembered for each peer.
 pub(crate) const DISKS_MAX: usize = 6;
 
+fn boots_max() -> usize {
+    platform::limit("boots", BOOTS_MAX, 3..=8)
+}
+
 /// A point in the history of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
@@ -86,7 +90,7 @@ impl Identity {
     /// Appends a boot to the history, and returns its first mark.
     pub(crate) fn begin(&mut self, boot: BootId) -> Mark {
         for has_ticked in [false, true] {
-            let surplus = Vec::from_iter(self.boots_of(has_ticked).rev().skip(BOOTS_MAX - 1));
+            let surplus = Vec::from_iter(self.boots_of(has_ticked).rev().skip(boots_max() - 1));
             self.boots.retain(|it| !surplus.contains(&it.0));
         }
         self.boots.push((boot, 0));
@@ -155,9 +159,9 @@ impl Identity {
         }
         let precedes =
             |has_ticked| self.boots_of(has_ticked).all(|it| mark.boot.incarnation < it.incarnation);
-        let may_lack_first = mark.is_first() && self.boots_of(false).count() >= BOOTS_MAX - 1;
+        let may_lack_first = mark.is_first() && self.boots_of(false).count() >= boots_max() - 1;
         // Release 7e28fff has one limit for both kinds of boots.
-        self.boots.len() >= BOOTS_MAX
+        self.boots.len() >= boots_max()
             && match self.boots_of(true).next() {
                 Some(_) => precedes(true) || may_lack_first && precedes(false),
                 None => precedes(false),
