@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::keyspace::Keyspace;
 
 /// A node's storage usage, as returned for [`Request::Usage`](crate::Request::Usage).
+///
+/// With on-disk storage, the sizes are briefly too high after a restart or an overwrite, until the node has looked up the
+/// replaced entries.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Usage {
     /// The fraction of all keys that the layout places on the node, from 0 to 1.

@@ -246,6 +246,9 @@ pub(super) fn check_outage(tester: &mut Tester) -> Outcome {
     if site.program == Program::Dlock {
         super::locks::expect_by_url(&site, "locks --timeout 2s", code, &[])?;
     }
+    if site.options.contains("--redis") {
+        tester.apply(move |site, _| super::redis::check_outage(site, survivor))?;
+    }
     let metrics = tester.metrics(survivor)?;
     for (name, expected) in [("up", 1), ("ready", 0), ("leader", 0), ("net_peers", 0)] {
         super::same(name, metrics.get(&format!("cluster_{name}")), Some(expected))?;

@@ -47,7 +47,10 @@ const TRANSCRIPT: &[(&str, &str)] = &[
     ("EVAL redis.call('SET',KEYS[1],'kept');return(redis.error_reply('MINE')) 1 KEY", "ERR MINE"),
     ("GET KEY", "kept"),
     ("SCRIPT LOAD return(1)", "930269f31393d0be681588b6ab08dccee7d6bb67"),
+    ("SCRIPT EXISTS 930269f31393d0be681588b6ab08dccee7d6bb67", "1"),
+    ("SCRIPT KILL", "NOTBUSY"),
     ("SCRIPT FLUSH", "OK"),
+    ("SCRIPT EXISTS 930269f31393d0be681588b6ab08dccee7d6bb67", "0"),
     ("EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 0", "NOSCRIPT"),
     ("EVAL return(1) 0", "1"),
     ("EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 0", "1"),
@@ -199,6 +202,21 @@ fn check_levels(client: &mut Client) -> Outcome {
     for command in ["SCAN 123456789", "APPEND any x", "FLUSHALL", "CONSISTENCY MOST"] {
         let reply = client.ask(command)?.concat();
         ensure!(reply.starts_with("ERR"), "`{command}` returns {reply:?}");
+    }
+    Ok(())
+}
+
+/// Checks that the node on `host`, which has no majority, refuses each kind of command without effect.
+pub(super) fn check_outage(site: &Site, host: HostId) -> Outcome {
+    let commands =
+        ["GET a", "SET a 1", "MGET a b", "MSET a 1 b 2", "DEL a b", "EXISTS a", "SCAN 0", "DBSIZE"];
+    let mut client = Client::open(site, host)?;
+    for command in commands {
+        let reply = client.ask(command)?.concat();
+        ensure!(
+            reply.starts_with("CLUSTERDOWN"),
+            "without a majority, `{command}` gives {reply:?}"
+        );
     }
     Ok(())
 }

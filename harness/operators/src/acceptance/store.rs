@@ -36,25 +36,22 @@ fn check_copies(tester: &Tester, keyspace: Keyspace) -> Outcome {
 fn totals(tester: &Tester, keyspace: Keyspace) -> Outcome<[usize; 2]> {
     tester.eventually(|| {
         same("the tombstones", tester.total("cluster_tombstones"), 0)?;
-        let usage = Application::start(&tester.site, |site| {
-            let store = store(site)?;
-            site.members()
-                .into_keys()
-                .map(|id| Ok(store.usage(NodeId::new(id)).wait()?))
-                .collect::<Outcome<Vec<_>>>()
-        });
-        let sizes = Vec::from_iter(usage.finish()?.into_iter().flat_map(|it| it.keyspaces));
-        let sum = |only: Option<Keyspace>| {
-            let sizes = sizes.iter().filter(|it| only.is_none_or(|only| only == it.0));
-            sizes.fold([0, 0], |[keys, bytes], (_, size)| [keys + size.keys, bytes + size.bytes])
-        };
-        same(
-            "the metrics",
-            ["cluster_keys", "cluster_bytes"].map(|it| tester.total(it) as usize),
-            sum(None),
-        )?;
-        Ok(sum(Some(keyspace)))
+        let metrics = ["cluster_keys", "cluster_bytes"].map(|it| tester.total(it) as usize);
+        same("the metrics", metrics, usage(tester, &Keyspace::ALL)?)?;
+        usage(tester, &[keyspace])
     })
+}
+
+/// Returns the number and the size of the copies that the members report for `keyspaces`.
+fn usage(tester: &Tester, keyspaces: &[Keyspace]) -> Outcome<[usize; 2]> {
+    let application = Application::start(&tester.site, |site| {
+        let store = store(site)?;
+        let usage = |id| Ok(store.usage(NodeId::new(id)).wait()?);
+        site.members().into_keys().map(usage).collect::<Outcome<Vec<_>>>()
+    });
+    let sizes = application.finish()?.into_iter().flat_map(|it| it.keyspaces);
+    let sizes = sizes.filter(|it| keyspaces.contains(&it.0));
+    Ok(sizes.fold([0, 0], |[keys, bytes], (_, size)| [keys + size.keys, bytes + size.bytes]))
 }
 
 /// Writes keys, restarts a node, and deletes the keys. The listings and the totals must follow exactly.
@@ -118,7 +115,8 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
     site.stop(host);
     let dropped = tester.total("cluster_hints_dropped");
     sleep(2 * SECOND);
-    tester.apply(move |site, mut rng| {
+    let unavailable = tester.total("cluster_unavailable");
+    let refused = tester.apply(move |site, mut rng| {
         let (store, copies) = (store(site)?, site.members_min());
         let mut levels = vec![Level::One, Level::Quorum, Level::Replicas(copies - 1)];
         levels.extend(site.has_datacentres().then_some(Level::LocalOne));
@@ -141,33 +139,33 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
             matches!(invalid, Err(StoreError::Refused(Error::InvalidQuorum { .. }))),
             "too many replicas give {invalid:?}"
         );
-        Ok(())
+        Ok(refused as u64)
     })?;
+    let counted = tester.total("cluster_unavailable") - unavailable;
+    ensure!(counted >= refused, "the nodes count {counted} of {refused} refusals");
     let expected = before + count * site.members_min();
     // A coordinator may store its hint only when the request times out.
     sleep(2 * SECOND);
     site.start(host, &site.host(host, |it| it.line.clone()));
-    check_hints(tester, host, dropped)?;
+    await_hints(tester, host)?;
+    if tester.total("cluster_hints_dropped") == dropped {
+        // With on-disk storage, a restarted node briefly counts some keys twice.
+        let [copies, _] = usage(tester, &[Keyspace::Register])?;
+        ensure!(copies >= expected, "after the last hint, {copies} of {expected} copies exist");
+    }
     tester.start(&[])?;
     tester.eventually(|| {
         same("the copies after the repair", totals(tester, Keyspace::Register)?[0], expected)
     })
 }
 
-/// Checks that the restarted node on `host` has all its keys as soon as its peers have delivered their hints,
-/// unless they have dropped further ones since the count `dropped`.
-fn check_hints(tester: &Tester, host: HostId, dropped: u64) -> Outcome {
+/// Waits until the restarted node on `host` is up, and its peers have no hints left.
+fn await_hints(tester: &Tester, host: HostId) -> Outcome {
     let (site, start) = (&tester.site, tester.site.world.elapsed());
     while site.metric(host, "cluster_up") != Some(1) || tester.total("cluster_hints") > 0 {
         ensure!(site.world.elapsed() < start + 20 * SECOND, "the hints are not delivered");
         sleep(SECOND / 100);
     }
-    let copies = tester.total("cluster_keys");
-    ensure!(
-        copies.is_multiple_of(site.members_min() as u64)
-            || tester.total("cluster_hints_dropped") > dropped,
-        "after the last hint, the nodes have {copies} copies"
-    );
     Ok(())
 }
 
