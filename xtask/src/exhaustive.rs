@@ -9,6 +9,8 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ContentArrangement, Table};
 use failures::search::{Expected, Limits, Report, Run, Verdict, runs};
 
+const QUICK_STATES: usize = 100_000;
+
 /// Explore every schedule of small clusters of each pattern, and report whether each result is as expected.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -17,6 +19,9 @@ pub(crate) struct Args {
     /// Stop a run after this many distinct states
     #[arg(long, default_value_t = Limits::default().states)]
     states: usize,
+    /// Search only the first 100,000 states of each run, and accept a run that stops there
+    #[arg(long, conflicts_with = "states")]
+    quick: bool,
     /// The number of search threads (by default, one per core)
     #[arg(long, default_value_t = 0)]
     workers: usize,
@@ -27,7 +32,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
-    let limits = Limits { states: args.states, workers: args.workers, ..Limits::default() };
+    let states = if args.quick { QUICK_STATES } else { args.states };
+    let limits = Limits { states, workers: args.workers, ..Limits::default() };
     let full_name = |run: &Run| format!("{} {}", run.pattern, run.name);
     let wanted = |run: &Run| args.filter.as_ref().is_none_or(|it| full_name(run).contains(it));
     let mut table = Table::new();
@@ -48,7 +54,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         if let (true, Some(counterexample)) = (args.show, report.counterexample()) {
             say!("{}: {}\n{counterexample}\n", full_name(&run), run.about)?;
         }
-        if !run.is_as_expected(&report) {
+        let is_cut_short =
+            args.quick && report.verdict == Verdict::Stopped && run.expected == Expected::Holds;
+        if !is_cut_short && !run.is_as_expected(&report) {
             failed.push(full_name(&run));
         }
     }

@@ -11,6 +11,9 @@ pub(crate) struct Args {
     /// Search all scenarios for the fastest way to catch each bug, instead of using the known scenarios
     #[arg(long)]
     scan: bool,
+    /// Print the names of the bugs, without planting them
+    #[arg(long, conflicts_with_all = ["scan", "json"])]
+    list: bool,
     /// Write the results to this file as JSON, for `cargo xtask conformance --report`
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -19,7 +22,7 @@ pub(crate) struct Args {
 #[cfg(not(feature = "mutants"))]
 pub(crate) fn run(args: &Args) -> anyhow::Result<std::process::ExitCode> {
     // Only the build with the `mutants` feature reads these arguments.
-    let Args { filter: _, scan: _, json: _ } = args;
+    let Args { filter: _, scan: _, list: _, json: _ } = args;
     crate::rebuild::again_with("mutants")
 }
 
@@ -49,6 +52,13 @@ mod planted {
         let wanted = |planted: &Planted| is_wanted(planted.to_string());
         if let Some(filter) = &args.filter {
             check_filter(filter, args.scan)?;
+        }
+        if args.list {
+            let (of_protocols, of_drills) = (mutants::all(), drills::planted());
+            let names = of_protocols.iter().map(Planted::to_string);
+            let names = names.chain(of_drills.iter().map(ToString::to_string));
+            names.filter(|it| is_wanted(it.clone())).try_for_each(|it| say!("{it}"))?;
+            return Ok(ExitCode::SUCCESS);
         }
         if args.scan {
             for planted in mutants::all().into_iter().filter(wanted) {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use launcher::step;
 #[cfg(target_os = "linux")]
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, prlimit};
@@ -51,7 +52,7 @@ pub(crate) fn of_suite(programs: &[Executable], is_quick: bool) -> anyhow::Resul
         anyhow::Ok(Check { stage: Stage::Suite, executable, arguments: arguments.to_owned() })
     };
     let xtask = check("xtask ".to_owned())?.executable.path;
-    let (path, mut listing) = (xtask.with_extension("json"), Command::new(xtask));
+    let (path, mut listing) = (xtask.with_extension("json"), Command::new(&xtask));
     listing.args("conformance --world sim --seeds 1 --json".split(' ')).arg(&path);
     step("listing the checks", listing.stdout(Stdio::null()).stderr(Stdio::null()))?;
     let cells: Vec<Value> =
@@ -74,8 +75,20 @@ pub(crate) fn of_suite(programs: &[Executable], is_quick: bool) -> anyhow::Resul
     }
     quick.sort_by_key(|it| xxh3_64(it.as_bytes()));
     let searches = ["bully", "raft", "dlock", "quorum"].map(|it| format!("xtask exhaustive {it}"));
-    let slow = slow.into_iter().map(|it| it.1).chain(searches).chain(["xtask mutants".to_owned()]);
-    quick.into_iter().chain(baselines).chain(slow.filter(|_| !is_quick)).map(check).collect()
+    quick.extend(searches.iter().map(|it| format!("{it} --quick")));
+    quick.extend(baselines);
+    // These checks test the checkers. They come last, because they fail also if a mutation merely hides a planted bug.
+    let planted = planted_bugs(&xtask)?.into_iter().map(|it| format!("xtask mutants {it}"));
+    let slow = slow.into_iter().map(|it| it.1).chain(searches).filter(|_| !is_quick);
+    quick.into_iter().chain(slow).chain(planted).map(check).collect()
+}
+
+/// Returns the names of the planted bugs, without the names of their places.
+fn planted_bugs(xtask: &Path) -> anyhow::Result<BTreeSet<String>> {
+    let list = Command::new(xtask).args(["mutants", "--list"]).output()?;
+    ensure!(list.status.success(), "cannot list the planted bugs");
+    let lines = str::from_utf8(&list.stdout)?.lines();
+    Ok(lines.filter_map(|it| it.rsplit([' ', ':']).next().map(str::to_owned)).collect())
 }
 
 /// Returns a check for each test in `executables`.
