@@ -137,7 +137,8 @@ impl Reception {
                             boot_id.check_not_twin(id, mark.boot)?;
                         }
                         let detail = format!(
-                            "{id} is listed at {address}: run it only there, or use `members move`"
+                            "{id} is listed at {address}, and is admitted when this node reaches it there; \
+                            if it runs elsewhere, stop it or use `members move`"
                         );
                         return Err(Refused::new(Reason::Stranger, detail).into());
                     }
