@@ -37,6 +37,7 @@ impl Window {
             None => first_sample(store).await,
         };
         let keys = usage.map_or(KEYS_MIN, |usage| keys_that_fit(&usage));
+        let keys = keys.min(platform::limit("keys read at once", KEYS_MAX, KEYS_MIN..=16));
         *self.lock() = Some((keys, platform::now()));
         keys
     }

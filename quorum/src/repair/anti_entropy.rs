@@ -225,8 +225,9 @@ impl AntiEntropy {
             env.counts.late += 1;
             return (Vec::new(), false);
         };
-        let bytes_min = SENT_BYTES / platform::limit("repaired keys", SENT_KEYS, 1..=16);
-        let (mut room, mut after) = (SENT_BYTES, self.after.as_ref());
+        let bytes_max = platform::limit("repaired bytes", SENT_BYTES, 1024..=8192);
+        let bytes_min = bytes_max / platform::limit("repaired keys", SENT_KEYS, 1..=16);
+        let (mut room, mut after) = (bytes_max, self.after.as_ref());
         let mut cells = Vec::new();
         for (nth, part) in step.parts.iter_mut().enumerate() {
             let held = held.get(nth);

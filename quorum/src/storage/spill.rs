@@ -170,11 +170,13 @@ impl Spilled {
             return found.clone();
         }
         let found = self.table.get(&name(ENTRY, key)).map(|row| found(key, &row));
-        if key.as_str().len() <= RECENT_SIZE {
-            let remembered = found.as_ref().map(|found| match found.header.row.bytes() {
-                ..=RECENT_SIZE => found.clone(),
-                _ => Found::in_table(found.header, None),
-            });
+        let size_max = platform::limit("bytes of a cached lookup", RECENT_SIZE, 16..=256);
+        if key.as_str().len() <= size_max {
+            let remembered =
+                found.as_ref().map(|found| match found.header.row.bytes() <= size_max {
+                    true => found.clone(),
+                    false => Found::in_table(found.header, None),
+                });
             let mut recent = self.recent.lock();
             if recent.len() >= platform::limit("cached lookups", RECENT, 1..=16) {
                 recent.clear();

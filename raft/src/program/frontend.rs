@@ -134,7 +134,8 @@ impl Access<'_> {
     fn write(&self, pipeline: &mut Pipeline<()>) {
         let (mut writes, mut shapes, mut old) = (Vec::new(), Vec::new(), 0);
         // Earlier releases lack `StopIfFull`, so the first write that returns a value must end the entry.
-        let old_max = if self.is_upgraded { OLD_MAX } else { 1 };
+        let old_max =
+            if self.is_upgraded { platform::limit("returned values", OLD_MAX, 1..=3) } else { 1 };
         while let Some(command) =
             pipeline.take_if(|next| kind(next) == Kind::Write && old < old_max)
         {

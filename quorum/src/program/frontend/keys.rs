@@ -7,7 +7,9 @@ use super::{Frontend, failed, held};
 use crate::program::names::{bytes_of, prefixes_named};
 
 /// The minimum number of keys requested per page. Each page costs a round trip to all nodes.
-const PAGE: usize = 1_000;
+fn page_keys() -> usize {
+    platform::limit("keys per scan", 1_000, 1..=20)
+}
 
 impl Frontend {
     /// Executes `SCAN`. Returns one page of keys, and a non-zero cursor if more keys may follow.
@@ -21,7 +23,7 @@ impl Frontend {
                 ))
             })?),
         };
-        let max = usize::try_from(scan.count).unwrap_or(usize::MAX).max(PAGE);
+        let max = usize::try_from(scan.count).unwrap_or(usize::MAX).max(page_keys());
         let Keys { keys, next } = self.page(scan.prefix(), after, max).await?;
         let cursor = next.map_or(0, |after| self.cursors.open(scan.cursor, after));
         Ok(Scan::reply(cursor, keys.iter().map(bytes_of).filter(|key| scan.fits(key))))
@@ -60,7 +62,7 @@ impl Frontend {
     ) -> Result<(), Reply> {
         let mut after = None;
         loop {
-            let Keys { keys, next } = self.page(prefix, after, PAGE).await?;
+            let Keys { keys, next } = self.page(prefix, after, page_keys()).await?;
             each(keys)?;
             after = next;
             if after.is_none() {

@@ -12,11 +12,13 @@ use super::{Access, failed};
 use crate::program::map::Wanted;
 
 /// The number of keys requested per page, and the upper limit for the `COUNT` of `SCAN`.
-const PAGE: u64 = 1_000;
+fn page_keys() -> u64 {
+    platform::limit("keys per scan", 1_000, 1..=20) as u64
+}
 
 /// Executes `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
 pub(super) fn scan(access: &Access, scan: &Scan) -> Result<Reply, Reply> {
-    let page = page(access, scan.cursor, scan.count.min(PAGE));
+    let page = page(access, scan.cursor, scan.count.min(page_keys()));
     let (next, keys) = page.map_err(|error| failed(&error))?;
     let keys = keys.into_iter().filter(|key| scan.fits(key));
     Ok(Scan::reply(next, keys.map(|key| key.to_vec())))
@@ -25,7 +27,7 @@ pub(super) fn scan(access: &Access, scan: &Scan) -> Result<Reply, Reply> {
 pub(super) fn keys(access: &Access, pattern: &[u8]) -> Result<Reply, Reply> {
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, 0);
     loop {
-        let (next, keys) = page(access, cursor, PAGE).map_err(|error| failed(&error))?;
+        let (next, keys) = page(access, cursor, page_keys()).map_err(|error| failed(&error))?;
         for key in keys.into_iter().filter(|key| matches(pattern, key)) {
             bytes += key.len() + size_of::<Reply>();
             if bytes > REPLY_MAX {

@@ -32,7 +32,7 @@ impl Unsent {
     pub(crate) fn flush_few(&self) {
         let connections = {
             let mut connections = lock(&self.connections);
-            if connections.len() > FEW {
+            if connections.len() > platform::limit("connections flushed by a node", FEW, 0..=2) {
                 drop(connections);
                 return self.waker.wake();
             }

@@ -45,7 +45,10 @@ impl<'a> Transaction<'a> {
             self.await_turn(declared(&jobs).chain(&self.reserved));
             jobs.extend(more());
             let access = &access.refreshed();
-            let bytes_max = if jobs.len() == 1 { DATA_MAX } else { BATCH_DATA_MAX };
+            let bytes_max = match jobs.len() {
+                1 => DATA_MAX,
+                _ => platform::limit("bytes read by a batch", BATCH_DATA_MAX, 0..=256),
+            };
             let mut attempt =
                 Attempt { access, watched: BTreeMap::new(), bytes: 0, bytes_max, looks: 0 };
             let (replies, writes) = attempt.run(&jobs)?;
