@@ -21,6 +21,7 @@ mod map;
 mod members;
 mod redis;
 mod settings;
+mod steady;
 mod store;
 mod strangers;
 

@@ -1,14 +1,13 @@
 //! Checks what clients and operators see while nodes are absent.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cluster::Rng;
 use machines::{Exit, Process};
 use platform::thread::sleep;
 
+use super::steady::SteadyClient;
 use super::{Outcome, Tester, row};
 use crate::clients::{Application, Connection};
 use crate::program::Program;
@@ -46,10 +45,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         Absence::Kill if is_noticed => ELECTION_TIMEOUT * 2,
         Absence::Stop | Absence::Kill | Absence::Hang => ELECTION_TIMEOUT * 10,
     };
-    let (is_over, rng) = (Arc::new(AtomicBool::new(false)), tester.rng.fork(0));
-    let stops = Arc::clone(&is_over);
-    let client =
-        Application::start(&site, move |site| keep_calling(site, rng, &stops, pause_max, absence));
+    let client = SteadyClient::start(tester, pause_max, absence != Absence::Stop);
     sleep(SECOND);
     let burst = (absence == Absence::Stop).then(|| start_burst(tester));
     let (start, process) =
@@ -77,7 +73,6 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     }
     sleep(4 * SECOND);
     burst.map(Application::finish).transpose().with_context(|| format!("while n{id} stops"))?;
-    is_over.store(true, Ordering::Relaxed);
     client.finish().with_context(|| format!("after {absence:?} of n{id}"))?;
     for (before, after) in elections.into_iter().zip(election_counts(&site, host)) {
         ensure!((after.1 > before.1) == has_led, "{before:?} becomes {}", after.1);
@@ -155,36 +150,6 @@ fn check_return(tester: &Tester, host: HostId) -> Outcome {
     }
     let applied = site.metric(host, "cluster_applied");
     ensure!(applied >= missed, "db-{host} is ready at the index {applied:?}, before {missed:?}");
-    Ok(())
-}
-
-/// Makes calls until `is_over`. A call must succeed at least every `pause_max`, and none may fail in a planned stop.
-fn keep_calling(
-    site: &Site,
-    mut rng: Rng,
-    is_over: &AtomicBool,
-    pause_max: Duration,
-    absence: Absence,
-) -> Outcome {
-    let (connection, name) =
-        (Connection::open(site, &site.contacts(0))?, format!("failover-{:x}", rng.next()));
-    let mut last = platform::now();
-    for number in 0.. {
-        match connection.touch(site, &format!("{name}-{number}"), 1) {
-            Ok(()) if is_over.load(Ordering::Relaxed) => break,
-            Ok(()) => last = platform::now(),
-            Err(error) if absence == Absence::Stop => return Err(error),
-            Err(_) => {}
-        }
-        sleep(SECOND / 20);
-        let pause = platform::since(last);
-        ensure!(pause <= pause_max, "no call has succeeded for {pause:?}");
-    }
-    // The client must have stopped waiting for the absent node.
-    let begun = platform::now();
-    (0..8).try_for_each(|number| connection.touch(site, &format!("{name}-late-{number}"), 1))?;
-    let mean = platform::since(begun) / 8;
-    ensure!(mean < SECOND / 2, "after the failover, a call takes {mean:?} on average");
     Ok(())
 }
 

@@ -1,11 +1,12 @@
 //! Checks the commands that change members or leaders, and their refusals.
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use platform::thread::sleep;
 
+use super::steady::SteadyClient;
 use super::{Outcome, Tester, row, same};
 use crate::program::Program;
-use crate::site::{Id, SECOND};
+use crate::site::{CALL_TIMEOUT, Id, SECOND};
 
 /// An id that no node has.
 const UNKNOWN: Id = 99;
@@ -30,6 +31,9 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         "an unknown node is forgotten"
     );
     same("the roster", crate::health::roster(&site, host), roster)?;
+    // An election interrupts the service of `bully` by design.
+    let client =
+        (site.program != Program::Bully).then(|| SteadyClient::start(tester, CALL_TIMEOUT, false));
     match site.program {
         _ if site.members().len() < 3 => Ok(()),
         Program::Bully => check_election(tester),
@@ -37,6 +41,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         Program::Dlock => check_spare(tester),
         Program::Quorum => check_layout(tester),
     }?;
+    client.map(SteadyClient::finish).transpose().context("during the changes")?;
     tester.start(&[])
 }
 
