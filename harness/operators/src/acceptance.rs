@@ -9,6 +9,7 @@ mod candidates;
 mod catalogue;
 mod certificates;
 mod commands;
+mod contention;
 mod copies;
 mod deadlines;
 mod disks;
@@ -94,7 +95,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (is_quorum, ("the store miscounts", store::check)),
         (is_quorum, ("a request outlasts its timeout", store::check_timeouts)),
         (is_quorum, ("a node serves with its own settings", settings::check_straggler)),
-        (is_quorum, ("concurrent writes misbehave", store::check_contention)),
+        (is_quorum, ("concurrent writes misbehave", contention::check)),
         (3 * has_redis, ("the Redis port misbehaves", redis::check)),
         (3 * has_redis, ("a Redis command fails without a fault", redis::check_random)),
         (3 * has_tls, ("a certificate is handled wrongly", certificates::check)),

@@ -3,11 +3,11 @@
 use std::fmt::Debug;
 
 use anyhow::ensure;
-use cluster::Rng;
 use cluster::call::Caller;
+use cluster::{NodeId, Rng};
 use dlock::reentrant::LockError;
 use platform::thread::sleep;
-use quorum::{Condition, Context, Key, Store, StoreError};
+use quorum::{Condition, Context, Key, Store, StoreError, Usage};
 
 use super::redis::Client;
 use super::{Outcome, Tester, locks, row, same};
@@ -135,6 +135,10 @@ fn check_entries(site: &Site, mut rng: Rng) -> Outcome {
             expect_too_large(store.put(&*name, &*too_large).wait())?;
             let found = store.get(&*name).wait()?.value.map(|it| it.as_bytes().len());
             same("the length of the value", found, Some(largest.len()))?;
+            let usage = |&id| store.usage(NodeId::new(id)).wait();
+            let usage = site.members().keys().map(usage).collect::<Result<Vec<_>, _>>()?;
+            let has_it = |it: &Usage| it.large.first().is_some_and(|it| it.bytes_max == VALUE_MAX);
+            ensure!(usage.iter().any(has_it), "no node reports the large value: {usage:?}");
             store.delete(&*name).wait()?;
         }
         1 => {

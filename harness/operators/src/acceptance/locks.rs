@@ -18,10 +18,11 @@ use crate::site::{SECOND, Site, wait};
 const SLACK: Duration = Duration::from_millis(400);
 
 pub(super) fn check(tester: &mut Tester) -> Outcome {
-    match tester.rng.below(4) {
+    match tester.rng.below(5) {
         0 => tester.apply(|site, rng| check_queue(site, rng)),
         1 => tester.apply(|site, _| check_both_clients(site)),
         2 => check_paused_waiter(tester),
+        3 => check_dead_holder(tester),
         _ => check_listings(tester),
     }
 }
@@ -128,6 +129,32 @@ fn check_paused_waiter(tester: &mut Tester) -> Outcome {
     sleep(2 * SECOND);
     waiters(1)?;
     application.finish()
+}
+
+/// Kills a holder that has connected by URL. Its lock must pass to a guard of `Locks`, which must renew it in time.
+fn check_dead_holder(tester: &mut Tester) -> Outcome {
+    let (name, ttl) = (format!("orphan-{:x}", tester.rng.next()), 3 * SECOND);
+    let own = name.clone();
+    let holder: Application = Application::start(&tester.site, move |site| {
+        let client = connect_by_url(site, &site.contacts(0))?;
+        let _guard = client.with_ttl(ttl).lock(&own).wait()?;
+        loop {
+            sleep(60 * SECOND);
+        }
+    });
+    sleep(2 * SECOND);
+    tester.apply(move |site, _| {
+        let [locks] = owners(site)?;
+        let mut turn = locks.acquire(&*name, Some(ttl), 10 * ttl);
+        ensure!(turn.wait_for(2 * ttl).is_none(), "a live holder loses its lock");
+        drop(holder);
+        let lease = turn.wait_for(ttl + SECOND).context("a dead holder keeps its lock")??;
+        let guard = locks.keep(lease, ttl);
+        sleep(ttl * 3 / 2);
+        let info = locks.info(&*name).wait()?.context("a guard loses its lock")?;
+        same("the renewals in one and a half TTLs", info.renewals, 4)?;
+        Ok(guard.release().wait()?)
+    })
 }
 
 /// Passes a lock between `Locks` and clients that connect by URL.

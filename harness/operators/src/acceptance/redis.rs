@@ -43,6 +43,7 @@ const TRANSCRIPT: &[(&str, &str)] = &[
     ("EVAL return(redis.call('ECHO',redis.call('PING').ok)) 0", "PONG"),
     ("EVAL return(redis.call('SELECT',1)) 0", "ERR DB index"),
     ("EVAL return(redis.call('NOTHING')) 0", "ERR Unknown Redis command"),
+    ("EVAL return(redis.call('TIME',1)) 0", "ERR Wrong number"),
     ("EVAL return(redis.call('GET')) 0", "ERR Wrong number"),
     ("EVAL redis.call('SET',KEYS[1],'kept');return(redis.error_reply('MINE')) 1 KEY", "ERR MINE"),
     ("GET KEY", "kept"),

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use cluster::NodeId;
 use cluster::call::Caller;
 use platform::thread::sleep;
-use quorum::{Condition, Context, Error, Key, Keyspace, Level, Request, Store, StoreError};
+use quorum::{Context, Error, Key, Keyspace, Level, Request, Store, StoreError};
 
 use super::{Outcome, Tester, row, same};
 use crate::clients::Application;
@@ -37,7 +37,7 @@ fn totals(tester: &Tester, keyspace: Keyspace) -> Outcome<[usize; 2]> {
     tester.eventually(|| {
         same("the tombstones", tester.total("cluster_tombstones"), 0)?;
         let metrics = ["cluster_keys", "cluster_bytes"].map(|it| tester.total(it) as usize);
-        same("the metrics", metrics, usage(tester, &Keyspace::ALL)?)?;
+        same("the metrics", metrics, usage(tester, Keyspace::ALL)?)?;
         usage(tester, &[keyspace])
     })
 }
@@ -167,43 +167,6 @@ fn await_hints(tester: &Tester, host: HostId) -> Outcome {
         sleep(SECOND / 100);
     }
     Ok(())
-}
-
-/// Sends concurrent writes to one key through all nodes.
-pub(super) fn check_contention(tester: &mut Tester) -> Outcome {
-    tester.apply(|site, _| contend(site))
-}
-
-fn contend(site: &Site) -> Outcome {
-    let (store, name) =
-        (store(site)?.with_timeout(10 * SECOND), format!("contended-{:x}", platform::random()));
-    let values = Vec::from_iter((0..8).map(|it| format!("{it}")));
-    let claim = |value: &String| store.put_if(Key::cell(&name), value.as_str(), Condition::Absent);
-    let claims = Vec::from_iter(values.iter().map(claim)).into_iter().map(|it| it.wait());
-    let outcomes = claims.collect::<Result<Vec<_>, _>>()?;
-    let winners = Vec::from_iter(
-        values.iter().zip(&outcomes).filter(|it| it.1.is_ok()).map(|it| it.0.as_str().into()),
-    );
-    same(
-        "the value of a contended cell",
-        Vec::from_iter(store.get(Key::cell(&name)).wait()?.value),
-        winners as Vec<quorum::Value>,
-    )?;
-    let add = |value: &String| store.replace(&name, value.as_str(), Context::default());
-    Vec::from_iter(values.iter().map(add)).into_iter().try_for_each(|it| it.wait().map(drop))?;
-    let mut siblings = store.siblings(&name).wait()?;
-    siblings.values.sort_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
-    same(
-        "the siblings",
-        siblings.values,
-        Vec::from_iter(values.iter().map(|it| quorum::Value::from(it.as_str()))),
-    )?;
-    store.replace(&name, "merged", siblings.context).wait()?;
-    same(
-        "the merged siblings",
-        store.siblings(&name).wait()?.values,
-        [quorum::Value::from("merged")],
-    )
 }
 
 /// Sends each kind of request to a node whose peers have just begun to hang. The node itself must end all of them.
