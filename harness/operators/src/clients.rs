@@ -134,11 +134,8 @@ impl<T: Send + 'static> Application<T> {
         Self { process, result }
     }
 
-    /// Suspends the application for `span`.
-    pub(crate) fn pause(&self, span: Duration) {
-        self.process.set_frozen(true);
-        sleep(span);
-        self.process.set_frozen(false);
+    pub(crate) fn set_frozen(&self, is_frozen: bool) {
+        self.process.set_frozen(is_frozen);
     }
 
     /// Waits for the result of the check.

@@ -124,8 +124,10 @@ fn check_paused_waiter(tester: &mut Tester) -> Outcome {
     };
     sleep(2 * SECOND);
     waiters(1)?;
-    application.pause(ttl / 2);
+    application.set_frozen(true);
+    sleep(ttl / 2);
     waiters(0)?;
+    application.set_frozen(false);
     sleep(2 * SECOND);
     waiters(1)?;
     application.finish()
