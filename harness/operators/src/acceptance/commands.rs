@@ -14,7 +14,7 @@ const NODES: &str = "--nodes 1=db-91:7001,2=db-92:7001,3=db-93:7001";
 /// Invalid options of `run` for all programs, each with a text that the refusal must contain.
 const INVALID: &[(&str, &str)] = &[
     ("--buffer-max 1MB", "expected 128 to 65536 MiB"),
-    ("--buffer-max 512kB", "expected 128 to 65536 MiB"),
+    ("--buffer-max 32kB", "expected 128 to 65536 MiB"),
     ("--buffer-max 1000b", "expected 128 to 65536 MiB"),
     ("--buffer-max 65GiB", "expected 128 to 65536 MiB"),
     ("--buffer-max 1T", "expected 128 to 65536 MiB"),

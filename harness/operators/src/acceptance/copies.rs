@@ -7,7 +7,6 @@ use platform::thread::sleep;
 use super::disks::rejoin;
 use super::{Outcome, Tester};
 use crate::clients::{self, Connection};
-use crate::program::Program;
 use crate::site::{DATA, HostId, SECOND, Site};
 
 /// "An old copy of a directory"
@@ -49,10 +48,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     site.empty(host);
     rejoin(&site, id, host);
     tester.start(&[])?;
-    match site.program {
-        Program::Bully => Ok(()),
-        _ => clients::audit(&site).map_err(anyhow::Error::msg),
-    }
+    clients::audit(&site).map_err(anyhow::Error::msg)
 }
 
 fn cut_off(site: &Site, host: HostId) {

@@ -29,7 +29,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     ended.and_then(|()| tester.start(&[]))
 }
 
-/// Connects, lets the `nodes` hang, and makes each kind of call.
+/// Connects, lets the `nodes` hang, and makes a few calls. Electors serve only campaigns, which have no timeout here.
 fn check_calls(site: &Site, timeout: Duration, nodes: &[Process]) -> Outcome {
     let (contacts, hang) = (site.contacts(0), || nodes.iter().for_each(|it| it.set_frozen(true)));
     match site.program {
