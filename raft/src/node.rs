@@ -2,23 +2,23 @@
 
 mod counts;
 mod disk;
+mod requests;
 mod role;
 mod view;
 
 pub(crate) use role::RoleState;
 
 use std::mem;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cluster::{
     Access, Boot, CorruptRecords, EffectsOf, Input, InputOf, InvalidConfig, Members, Node, NodeId,
-    Now, PersistCount, Redirect, RequestId, Rng, Standing, Timestamp,
+    Now, PersistCount, Redirect, Rng, Standing, Timestamp,
 };
 
 use crate::election::state::Election;
 use crate::log::Log;
-use crate::log::size::{RECORD_BYTES, fitting, in_records};
+use crate::log::size::{RECORD_BYTES, in_records};
 use crate::membership::identity::Identities;
 use crate::message::Message;
 use crate::mutants::Mutant;
@@ -31,9 +31,7 @@ use crate::replication::proposals::{Ack, Proposals};
 use crate::replication::readiness_target::ReadinessTarget;
 use crate::request::{Completed, Event};
 use crate::snapshot::writing::{Snapshots, Writing};
-use crate::{
-    Config, Error, LogIndex, ReadLevel, Record, Reply, Request, Response, StateMachine, Term,
-};
+use crate::{Config, Error, LogIndex, Record, Request, Response, StateMachine, Term};
 
 /// The timeout for the leadership transfer before a shutdown.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -229,7 +227,7 @@ impl<S: StateMachine> Node for Raft<S> {
     }
 }
 
-// Requests and responses.
+// The node by itself.
 impl<S: StateMachine> Raft<S> {
     #[inline]
     pub(crate) fn on_input(&mut self, now: Now, input: InputOf<Self>) {
@@ -250,99 +248,6 @@ impl<S: StateMachine> Raft<S> {
         for event in self.events.drain(..) {
             self.out.emit(event);
         }
-    }
-
-    fn on_request(&mut self, now: Now, id: RequestId, request: Request<S>) {
-        // An accepted request is answered when it completes, unless its arm responds immediately.
-        let accepted = match request {
-            Request::Write(command) => self.propose(now, Some(id), command).map(drop),
-            Request::Open => self.open_session(now, Some(id)).map(drop),
-            Request::Submit(submission) => self.submit(now, Some(id), submission).map(drop),
-            Request::Close(session) => self.close_session(now, Some(id), session).map(drop),
-            Request::Read(query) => {
-                self.read_index(now, id).map(|()| self.reads.queries.push_back((id, query)))
-            }
-            Request::ReadLocal(query) | Request::ReadAt(ReadLevel::Local, query) => {
-                let answer =
-                    self.serves_queries().and_then(|()| self.query(&query).map(Reply::Answer));
-                return self.out.respond_now(id, answer);
-            }
-            Request::ReadAt(level, query) => {
-                self.read(now, id, level).map(|()| self.reads.queries.push_back((id, query)))
-            }
-            Request::Transfer { to } => self.transfer(now, Some(id), to),
-            Request::Change(change) => self.change(now, Some(id), &change),
-            Request::Committed { from, max } => {
-                let entries = self.serves_queries().map(|()| {
-                    let all = self.committed(from, max.min(self.config.entries_max));
-                    let (fits, ..) = fitting::<S>(&all, self.config.append_bytes_max);
-                    self.committed(from, fits)
-                });
-                return self.out.respond_now(id, entries.map(Reply::Committed));
-            }
-            Request::Status => {
-                return self.out.respond_now(id, Ok(Reply::Status(Box::new(self.status()))));
-            }
-        };
-        if let Err(error) = accepted {
-            self.out.respond_now(id, Err(error));
-        }
-    }
-
-    /// Responds to the completed requests. The responses need not wait for this node's own disk, because committed
-    /// entries are already durable on a majority.
-    fn answer(&mut self) {
-        let mut completed = mem::take(&mut self.completed);
-        for completed in completed.drain(..) {
-            match completed {
-                Completed::Applied { request: None, .. }
-                | Completed::Repeated { request: None, .. }
-                | Completed::Opened { request: None, .. }
-                | Completed::Closed { request: None }
-                | Completed::Changed { request: None, .. }
-                | Completed::Restored { .. } => {}
-                Completed::Applied { index, request: Some(request), output }
-                | Completed::Repeated { index, request: Some(request), output } => {
-                    self.out.respond_now(request, Ok(Reply::Written { index, output }));
-                }
-                Completed::Opened { session, request: Some(request) } => {
-                    self.out.respond_now(request, Ok(Reply::Opened(session)));
-                }
-                Completed::Closed { request: Some(request) } => {
-                    self.out.respond_now(request, Ok(Reply::Closed));
-                }
-                Completed::Readable { request } => {
-                    if let Some(query) = self.take_query(request) {
-                        self.out.respond_now(request, self.query(&query).map(Reply::Answer));
-                    }
-                }
-                Completed::Transferred { request, to } => {
-                    self.out.respond_now(request, Ok(Reply::Transferred { to }));
-                }
-                Completed::Changed { index, request: Some(request), configuration } => {
-                    self.out.respond_now(request, Ok(Reply::Changed { index, configuration }));
-                }
-                Completed::Failed { request, error } => {
-                    self.take_query(request);
-                    self.out.respond_now(request, Err(error));
-                }
-            }
-        }
-        // Reuse the allocation for the next batch.
-        self.completed = completed;
-    }
-
-    /// Runs `query` on the state machine. A query changes no state, so the node can continue after a panic.
-    pub(crate) fn query(&self, query: &S::Query) -> Result<S::Answer, Error> {
-        let answer = catch_unwind(AssertUnwindSafe(|| self.replica.machine.query(query)));
-        answer.map_err(|_| Error::QueryPanicked)
-    }
-
-    /// Removes and returns the query of `request`. The linear search is fast, because reads of the same level almost
-    /// always complete in arrival order.
-    fn take_query(&mut self, request: RequestId) -> Option<S::Query> {
-        let place = self.reads.queries.iter().position(|(id, _)| *id == request)?;
-        self.reads.queries.remove(place).map(|(_, query)| query)
     }
 }
 
