@@ -224,12 +224,9 @@ mod files {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
-    use std::time::Instant;
 
     use cluster::PersistCount;
     use cluster::store::{Journal, Store};
-
-    use crate::threads_calls::LONG;
 
     const SEGMENT: &str = "segment-00000000000000000001";
 
@@ -239,11 +236,7 @@ mod files {
 
     /// Waits until `journal` has failed, and returns the error message of a sync.
     fn failure(mut journal: Journal<Vec<u8>>) -> String {
-        let deadline = Instant::now() + LONG;
-        while journal.check().is_ok() {
-            assert!(Instant::now() < deadline, "the change was not detected");
-            std::thread::sleep(std::time::Duration::from_millis(5));
-        }
+        testkit::eventually("the change was not detected", || journal.check().err());
         journal.sync().expect_err("it has failed").to_string()
     }
 
