@@ -96,6 +96,8 @@ pub(crate) struct Source {
     patience: u32,
     /// Whether the peer has refused this node as a stranger, and has not replied since.
     has_refused: bool,
+    /// Whether the peer has reported that it lacks data too, so that this node [must wait](Rebuilder::must_wait_for).
+    is_awaited: bool,
 }
 
 /// The next request to send to a peer.
@@ -172,6 +174,19 @@ impl Rebuild {
                 "the rebuild waits for {}, which may hold the only copies of acknowledged writes: \
                  start each of them or, if its disk is lost, its replacement; a spare can be forgotten instead",
                 list(&down)
+            )
+        })
+    }
+
+    /// Names the peers whose loss of data keeps this node from replacing its lost table.
+    fn describe_loss(&self) -> Option<String> {
+        let awaited = self.sources.iter().filter(|it| it.1.is_awaited && it.1.next == Next::Note);
+        let awaited = Vec::from_iter(awaited.map(|it| *it.0));
+        (!awaited.is_empty()).then(|| {
+            format!(
+                "this node has lost its on-disk storage, which may hold the only copies of acknowledged writes, and \
+                 data is also missing on {}: put the intact storage back, or see \"Damaged on-disk storage\" in the manual",
+                list(&awaited)
             )
         })
     }
@@ -291,6 +306,7 @@ impl Rebuilder {
                 .check_unlisted(Some(env.id))
                 .err()
                 .or_else(|| rebuild.describe_wait(env))
+                .or_else(|| rebuild.describe_loss())
                 .or_else(|| rebuild.describe_refusal()),
         }
     }
@@ -354,11 +370,10 @@ impl Rebuilder {
         incarnation: Incarnation,
         is_whole: bool,
     ) {
-        if !is_whole && self.must_wait_for(env, from) {
-            return;
-        }
+        let must_wait = !is_whole && self.must_wait_for(env, from);
         let source = self.rebuild.as_mut().and_then(|rebuild| rebuild.sources.get_mut(&from));
         match source {
+            Some(source) if must_wait => source.is_awaited = true,
             Some(source) if source.next == Next::Note && incarnation == env.incarnation => {
                 source.answered(match is_whole {
                     true => Next::Page { after: None, asked: None },
@@ -472,6 +487,7 @@ impl Source {
             due_in: 0,
             patience: 1,
             has_refused: false,
+            is_awaited: false,
         }
     }
 
