@@ -19,9 +19,6 @@ impl Election {
     /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
     ///
-    /// # Panics
-    /// Panics if the operating system cannot start the timer thread.
-    ///
     /// # Examples
     /// ```no_run
     /// let election = bully::Election::connect_to("scheduler", "1=db-1:7001,2=db-2:7001,3=db-3:7001")?;
@@ -38,9 +35,6 @@ impl Candidate {
     ///
     /// # Errors
     /// Fails like `Election::connect_to`.
-    ///
-    /// # Panics
-    /// Panics if the operating system cannot start the timer thread.
     pub fn connect_to(cluster: &str, nodes: &str, node: NodeId) -> Result<Self, StartError> {
         Ok(Self::new(connect(cluster, nodes)?, node))
     }

@@ -18,9 +18,6 @@ impl Locks {
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors, or if the members
     /// cannot be discovered.
     ///
-    /// # Panics
-    /// Panics if the operating system cannot start the timer thread.
-    ///
     /// # Examples
     /// ```no_run
     /// let locks = dlock::Locks::connect_to("locks", "1=db-1:7001,2=db-2:7001,3=db-3:7001", "worker")?;

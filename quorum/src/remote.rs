@@ -16,9 +16,6 @@ impl Store {
     /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
     ///
-    /// # Panics
-    /// Panics if the operating system cannot start the timer thread.
-    ///
     /// # Examples
     /// ```no_run
     /// let store = quorum::Store::connect_to("users", "1=db-1:7001,2=db-2:7001,3=db-3:7001")?;

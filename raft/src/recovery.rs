@@ -177,15 +177,18 @@ where
         members: Members,
         config: &Config<S>,
     ) -> Result<Self, RecoveryError> {
-        let (store, records) = Journal::open_existing(journal_in(path.as_ref()))?;
+        let (store, records) = Journal::open_existing(journal_in(path.as_ref())?)?;
         Self::on(store, records, node, members, config)
     }
 }
 
 /// Returns the journal directory under `path`. A server keeps its journal in a subdirectory, next to other files.
-fn journal_in(path: &Path) -> PathBuf {
+fn journal_in(path: &Path) -> Result<PathBuf, OpenError> {
     let journal = path.join("journal");
-    if platform::fs::is_dir(&journal) { journal } else { path.to_owned() }
+    match platform::fs::is_dir(&journal) {
+        Ok(is_server) => Ok(if is_server { journal } else { path.to_owned() }),
+        Err(error) => Err(OpenError::Failed { because: format!("{}: {error}", journal.display()) }),
+    }
 }
 
 impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {

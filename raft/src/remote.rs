@@ -59,9 +59,6 @@ pub fn hand_over_groups<S: StateMachine>(
 ///
 /// # Errors
 /// Fails with [`StartError::System`] if the operating system has run out of threads or file descriptors.
-///
-/// # Panics
-/// Panics if the operating system cannot start the timer thread.
 pub fn complete_join<S: StateMachine>(
     server: &Server<Many<Raft<S>>>,
     groups: impl IntoIterator<Item = GroupId>,
@@ -79,9 +76,6 @@ where
 ///
 /// # Errors
 /// Fails with [`StartError::System`] if the operating system has run out of threads or file descriptors.
-///
-/// # Panics
-/// Panics if the operating system cannot start the timer thread.
 pub fn observe<S: StateMachine>(server: &Server<Raft<S>>) -> Result<(), StartError>
 where
     Raft<S>: NetNode<Event = Event>,
@@ -129,9 +123,6 @@ where
     /// # Errors
     /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
-    ///
-    /// # Panics
-    /// Panics if the operating system cannot start the timer thread.
     ///
     /// # Examples
     /// ```no_run

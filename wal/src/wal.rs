@@ -69,7 +69,9 @@ impl Wal<Os> {
     ) -> Result<(Self, Recovered), OpenError> {
         options.check()?;
         let path = path.as_ref();
-        if !options.create && !platform::fs::is_dir(path) {
+        if !options.create
+            && !platform::fs::is_dir(path).or_failed("check", &path.display().to_string())?
+        {
             return Err(OpenError::Missing);
         }
         let files = Os::open(path).or_failed("make", &path.display().to_string())?;
@@ -77,11 +79,19 @@ impl Wal<Os> {
     }
 
     /// Returns `true` if the directory `path` contains a log, so that [`open`](Wal::open) would not create a new log.
-    /// An unreadable directory counts as empty.
+    ///
+    /// # Errors
+    /// Fails if the directory may exist, but cannot be read.
+    pub fn exists(path: impl AsRef<Path>) -> std::io::Result<bool> {
+        let files = platform::fs::if_present(platform::fs::list(path.as_ref()))?;
+        let mut names = files.iter().flatten().filter_map(|it| it.0.to_str().and_then(Name::parse));
+        Ok(names.any(|name| matches!(name, Name::Segment(_))))
+    }
+
+    /// Like [`exists`](Wal::exists), but an unreadable directory counts as empty.
+    #[deprecated = "use `exists`, which does not take an unreadable log for a missing one"]
     pub fn is_begun(path: impl AsRef<Path>) -> bool {
-        let files = platform::fs::list(path.as_ref()).into_iter().flatten();
-        let mut names = files.filter_map(|(name, _)| name.to_str().and_then(Name::parse));
-        names.any(|name| matches!(name, Name::Segment(_)))
+        Self::exists(path).unwrap_or(false)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The thread that runs the timers of calls.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
@@ -60,11 +61,18 @@ impl TimerThread {
     /// # Panics
     /// Panics if the thread cannot be spawned.
     pub fn start() -> Self {
+        Self::try_start().expect("a thread can be started")
+    }
+
+    /// Like [`start`](Self::start), but does not panic.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be spawned.
+    pub fn try_start() -> io::Result<Self> {
         let alarms = Arc::new(Alarms::default());
         let own = Arc::clone(&alarms);
-        let thread = platform::thread::spawn("timer", Box::new(move || own.run()))
-            .expect("a thread can be started");
-        Self { alarms, thread: Mutex::new(Some(thread)) }
+        let thread = platform::thread::spawn("timer", Box::new(move || own.run()))?;
+        Ok(Self { alarms, thread: Mutex::new(Some(thread)) })
     }
 
     /// Wakes `waker` at `at`, or earlier if the thread is stopped. Returns `None` if the thread has already been

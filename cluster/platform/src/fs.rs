@@ -170,15 +170,33 @@ pub fn metadata(path: &Path) -> io::Result<Metadata> {
     })
 }
 
+/// Returns `None` if `result` shows that its path does not exist.
+///
+/// # Errors
+/// Returns any other error. A file that cannot be read must never count as missing.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+    match result {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Returns `true` if anything is at `path`, even a broken symbolic link.
-pub fn exists(path: &Path) -> bool {
-    kernel::with(|kernel| kernel.metadata(path).is_ok())
-        .unwrap_or_else(|| path.symlink_metadata().is_ok())
+///
+/// # Errors
+/// Fails if an I/O error hides the answer.
+pub fn exists(path: &Path) -> io::Result<bool> {
+    let found = kernel::with(|kernel| kernel.metadata(path).map(drop));
+    Ok(if_present(found.unwrap_or_else(|| path.symlink_metadata().map(drop)))?.is_some())
 }
 
 /// Returns `true` if `path` leads to a directory.
-pub fn is_dir(path: &Path) -> bool {
-    metadata(path).is_ok_and(|metadata| metadata.is_dir)
+///
+/// # Errors
+/// Fails if an I/O error hides the answer.
+pub fn is_dir(path: &Path) -> io::Result<bool> {
+    Ok(if_present(metadata(path))?.is_some_and(|metadata| metadata.is_dir))
 }
 
 /// Returns `true` for the names of entries that file systems and file managers create, such as `.DS_Store`.
@@ -215,8 +233,13 @@ pub fn read_to_string(path: &Path, max: u64) -> io::Result<String> {
 /// # Errors
 /// Returns any I/O error. Some of the directories may have been created.
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
-    let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !is_dir(it);
-    let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    let mut missing = Vec::new();
+    for directory in path.ancestors() {
+        if directory.as_os_str().is_empty() || is_dir(directory)? {
+            break;
+        }
+        missing.push(directory);
+    }
     // A killed process may have created the last existing directory without syncing its name. Errors are ignored,
     // because the parent of a directory from elsewhere can be unreadable.
     let _ = sync_dir(parent(missing.last().map_or(path, |it| parent(it))));
@@ -231,7 +254,7 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
             builder.create(directory)
         });
         // Another thread may have created the directory.
-        created.or_else(|error| if is_dir(directory) { Ok(()) } else { Err(error) })?;
+        created.or_else(|error| if is_dir(directory)? { Ok(()) } else { Err(error) })?;
         sync_dir(parent(directory))?;
     }
     Ok(())
@@ -282,7 +305,7 @@ pub fn create_atomically<T, E: From<io::Error>>(
     prefix: &str,
     write: impl FnOnce(&mut File) -> Result<T, E>,
 ) -> Result<T, E> {
-    let check_absent = || match exists(path) {
+    let check_absent = || match exists(path)? {
         true => Err(io::Error::new(io::ErrorKind::AlreadyExists, "it exists, expected a new file")),
         false => Ok(()),
     };

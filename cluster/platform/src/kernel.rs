@@ -40,7 +40,7 @@ pub trait Kernel: Send + Sync {
     fn is_planted(&self, name: &str) -> bool;
 
     /// Starts a thread, and returns its id. The thread does not call `task` if the process ends before its first turn.
-    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> usize;
+    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> io::Result<usize>;
     /// Returns the id of the current thread.
     fn thread_id(&self) -> usize;
     /// Implements [`is_panicking`](crate::thread::is_panicking).
@@ -86,7 +86,7 @@ pub trait Kernel: Send + Sync {
     /// Answers HTTP requests at `address` until the result is closed.
     fn serve_http(&self, address: SocketAddr, respond: Responder) -> io::Result<Fd>;
 
-    fn new_poller(&self) -> Fd;
+    fn new_poller(&self) -> io::Result<Fd>;
     /// Makes `poller` report `token` whenever `socket` becomes readable or writable.
     fn register(&self, poller: Fd, socket: Fd, token: usize);
     /// Makes `poller` report `token` once.

@@ -182,7 +182,7 @@ pub enum Waker {
 
 impl Poller {
     pub fn new() -> io::Result<(Self, Waker)> {
-        if let Some(poller) = Handle::open(|kernel| Ok(kernel.new_poller())) {
+        if let Some(poller) = Handle::open(|kernel| kernel.new_poller()) {
             let poller = Arc::new(poller?);
             return Ok((Self::Simulated(Arc::clone(&poller)), Waker::Simulated(poller)));
         }

@@ -35,26 +35,33 @@ impl Drop for Finish {
 /// Starts a named thread. The task is boxed so that this function is compiled once per type of result.
 ///
 /// # Errors
-/// Fails if the operating system cannot create the thread.
+/// Fails if the operating system cannot create the thread. The message names the limits to raise.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     task: Box<dyn FnOnce() -> T + Send>,
 ) -> io::Result<JoinHandle<T>> {
     let Some(kernel) = kernel::with(Arc::clone) else {
-        return thread::Builder::new().name(name.to_owned()).spawn(task).map(JoinHandle::from);
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(task);
+        return thread.map(JoinHandle::from).map_err(advise);
     };
     let (result, is_finished) = (Arc::new(Mutex::new(None)), Arc::<AtomicBool>::default());
     let (slot, finish) = (Arc::clone(&result), Finish(Arc::clone(&is_finished)));
-    let id = kernel.spawn(Box::new(move || {
-        let _finish = finish;
-        let outcome = catch_unwind(AssertUnwindSafe(task));
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
-    }));
+    let id = kernel
+        .spawn(Box::new(move || {
+            let _finish = finish;
+            let outcome = catch_unwind(AssertUnwindSafe(task));
+            *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+        }))
+        .map_err(advise)?;
     let take_result = Box::new(move || {
         let outcome = result.lock().unwrap_or_else(PoisonError::into_inner).take();
         outcome.unwrap_or_else(|| Err(Box::new("the process ended before the thread started")))
     });
     Ok(JoinHandle(Joinable::Simulated { id, is_finished, take_result }))
+}
+
+fn advise(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{error}; raise the limit on threads or on memory"))
 }
 
 impl<T> JoinHandle<T> {

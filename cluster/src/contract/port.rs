@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Instant;
 
+use calls::TimerThread;
+
 use crate::{NoAnswer, Node, NodeId};
 
 /// A client transport to the nodes of a cluster. Any number of threads can use it concurrently.
@@ -48,6 +50,14 @@ pub trait Port<N: Node>: Send + Sync {
     fn is_refused(&self, node: NodeId) -> bool {
         let _ = node;
         false
+    }
+
+    /// Returns the thread for the timeouts of a new client. Other clients may share it, so do not stop it.
+    ///
+    /// # Panics
+    /// The default implementation spawns a thread, and panics if that fails. The network's ports never panic.
+    fn timer(&self) -> Arc<TimerThread> {
+        Arc::new(TimerThread::start())
     }
 }
 

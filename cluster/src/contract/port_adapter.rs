@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use calls::TimerThread;
+
 use super::port::{Port, ReplyTo};
 use crate::{NoAnswer, Node, NodeId};
 
@@ -46,5 +48,9 @@ impl<Inner: Node, Outer: Node> Port<Outer> for Adapter<Inner, Outer> {
 
     fn is_refused(&self, node: NodeId) -> bool {
         self.inner.is_refused(node)
+    }
+
+    fn timer(&self) -> Arc<TimerThread> {
+        self.inner.timer()
     }
 }

@@ -188,9 +188,12 @@ pub use transport::frame::PROTOCOL;
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    identity::data_dir::check_pattern, identity::data_dir::check_unused, identity::skips::Skips,
-    identity::succession::Succession, server::recovery::read_succession,
-    server::recovery::store_succession, server::startup::advise,
+    identity::data_dir::{check_pattern, check_unused, is_log},
+    identity::skips::Skips,
+    identity::succession::Succession,
+    server::recovery::read_succession,
+    server::recovery::store_succession,
+    server::startup::advise,
 };
 
 #[doc(hidden)]

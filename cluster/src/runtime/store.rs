@@ -19,6 +19,8 @@ pub(crate) use high_water::check_not_emptied;
 pub use high_water::expect_new_journal;
 #[cfg(feature = "journal")]
 pub use journal::{Journal, RECORD_MAX, journals_in};
+#[doc(hidden)]
+pub use remedy::remedy_for;
 
 /// The node metadata file in a server's data directory, which identifies the node.
 #[cfg(feature = "net")]

@@ -154,5 +154,9 @@ fn a_node_whose_own_name_has_no_address_does_not_start() {
     let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
     let builder = builder.node(n(1), address("n1.example:7001")).resolver(|_| Ok(Vec::new()));
     let refused = builder.start().expect_err("the name has no address").to_string();
-    assert_eq!(refused, "cannot listen on n1.example:7001: no address has that name");
+    let remedy = "check the name, or listen on another address";
+    assert_eq!(
+        refused,
+        format!("cannot listen on n1.example:7001: no address has that name: {remedy}")
+    );
 }

@@ -8,6 +8,8 @@ use std::path::{Component, Path};
 use cluster::Rng;
 use platform::kernel::{DirEntry, Metadata, Mode};
 
+use crate::trouble::io_error;
+
 /// The unit that a disk writes atomically, in bytes.
 const SECTOR: usize = 512;
 const ROOT: Inode = 0;
@@ -51,6 +53,8 @@ struct File {
     durable: Vec<u8>,
     /// The sectors in which the two may differ.
     dirty: BTreeSet<usize>,
+    /// The sectors that cannot be read.
+    bad: BTreeSet<usize>,
     is_locked: bool,
 }
 
@@ -178,6 +182,7 @@ impl Disk {
         if mode == Mode::Truncate {
             file.dirty.extend(0..file.cached.len().div_ceil(SECTOR));
             file.cached.clear();
+            file.bad.clear();
         }
         Ok(inode)
     }
@@ -233,8 +238,16 @@ impl Disk {
         offset: usize,
         bytes: &mut [u8],
     ) -> io::Result<usize> {
-        let rest = self.file(inode)?.cached.get(offset..).unwrap_or_default();
-        let count = rest.len().min(bytes.len());
+        let file = self.file(inode)?;
+        let rest = file.cached.get(offset..).unwrap_or_default();
+        let mut count = rest.len().min(bytes.len());
+        if let Some(bad) = file.bad.range(offset / SECTOR..).next().filter(|_| count > 0) {
+            // Like Linux, return the bytes before the bad sector first.
+            count = count.min((bad * SECTOR).saturating_sub(offset));
+            if count == 0 {
+                return Err(io_error());
+            }
+        }
         bytes[..count].copy_from_slice(&rest[..count]);
         Ok(count)
     }
@@ -246,8 +259,19 @@ impl Disk {
             self.file(inode)?.cached.resize(end, 0);
         }
         let file = self.file(inode)?;
+        file.bad.retain(|bad| bad * SECTOR < offset || end < (bad + 1) * SECTOR);
+        // A partial write must first read the rest of its sector.
+        if file.bad.range(offset / SECTOR..end.div_ceil(SECTOR)).next().is_some() {
+            return Err(io_error());
+        }
         file.cached[offset..end].copy_from_slice(bytes);
         file.dirty.extend(offset / SECTOR..end.div_ceil(SECTOR));
+        Ok(())
+    }
+
+    pub(crate) fn spoil(&mut self, path: &Path, offset: usize) -> io::Result<()> {
+        let inode = self.find(path)?;
+        self.file(inode)?.bad.insert(offset / SECTOR);
         Ok(())
     }
 

@@ -18,10 +18,10 @@ use crate::coroutines::Start;
 use crate::disk::Inode;
 use crate::scheduler::{Inner, Shared, unwind};
 use crate::state::{Exit, Opened, Pid, State, ip};
+use crate::trouble::{Trouble, io_error};
 
 /// The Unix time at which every run starts.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
-const EIO: i32 = 5;
 
 platform::local! {
     static CURRENT: OnceCell<Calls> = OnceCell::new();
@@ -52,6 +52,12 @@ impl Calls {
         Start { kernel: Arc::new(self.clone()), task }
     }
 
+    /// Starts a thread of this process, and returns its id.
+    pub(crate) fn start(&self, task: Box<dyn FnOnce() + Send>) -> usize {
+        let start = self.thread(task);
+        self.shared.lock().add_thread(self.pid, start)
+    }
+
     /// Locks the state for a system call, which fails if the process has ended.
     fn live(&self) -> io::Result<MutexGuard<'_, Inner>> {
         let inner = self.shared.lock();
@@ -73,6 +79,12 @@ impl Calls {
         self.live()
     }
 
+    /// Fails at random if one of `troubles` is present.
+    fn risk(&self, troubles: &[Trouble]) -> io::Result<()> {
+        let state = &mut self.shared.lock().state;
+        troubles.iter().try_for_each(|&trouble| state.risk(self.pid, trouble))
+    }
+
     fn own(&self, state: &mut State, fd: Fd) -> Fd {
         state.opened.insert(fd, (self.pid, Opened::Network));
         fd
@@ -90,8 +102,7 @@ impl Calls {
         let state = &mut self.writing()?.state;
         let machine = &mut state.machines[state.processes[self.pid].machine];
         if let Some(left) = machine.syncs_left.take() {
-            machine.syncs_left =
-                Some(left.checked_sub(1).ok_or(io::Error::from_raw_os_error(EIO))?);
+            machine.syncs_left = Some(left.checked_sub(1).ok_or_else(io_error)?);
         }
         machine.syncs += 1;
         machine.disk.sync(inode);
@@ -131,9 +142,9 @@ impl Kernel for Calls {
         self.shared.lock().state.planted.as_deref() == Some(name)
     }
 
-    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> usize {
-        let start = self.thread(task);
-        self.shared.lock().add_thread(self.pid, start)
+    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> io::Result<usize> {
+        self.risk(&[Trouble::Threads])?;
+        Ok(self.start(task))
     }
 
     fn thread_id(&self) -> usize {
@@ -176,6 +187,10 @@ impl Kernel for Calls {
     }
 
     fn open(&self, path: &Path, mode: Mode) -> io::Result<Fd> {
+        self.risk(&[
+            Trouble::Descriptors,
+            if mode == Mode::Read { Trouble::Reads } else { Trouble::Writes },
+        ])?;
         let state = &mut self.live()?.state;
         let (inode, fd) = (state.disk(self.pid).open(path, mode)?, state.network.new_fd());
         state.opened.insert(fd, (self.pid, Opened::File { inode, has_lock: false }));
@@ -188,13 +203,17 @@ impl Kernel for Calls {
     }
 
     fn read_at(&self, file: Fd, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        self.risk(&[Trouble::Reads])?;
         let inode = self.inode(file)?;
         self.live()?.state.disk(self.pid).read(inode, offset as usize, bytes)
     }
 
     fn write_at(&self, file: Fd, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let inode = self.inode(file)?;
-        self.writing()?.state.disk(self.pid).write(inode, offset as usize, bytes)
+        let state = &mut self.writing()?.state;
+        let outcome = state.risk(self.pid, Trouble::Writes);
+        let count = if outcome.is_ok() { bytes.len() } else { state.rng.index(bytes.len() + 1) };
+        state.disk(self.pid).write(inode, offset as usize, &bytes[..count]).and(outcome)
     }
 
     fn sync(&self, file: Fd) -> io::Result<()> {
@@ -212,38 +231,46 @@ impl Kernel for Calls {
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        self.risk(&[Trouble::Reads])?;
         let mut inner = self.live()?;
         let disk = inner.state.disk(self.pid);
         disk.find(path).map(|inode| disk.metadata(inode))
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
+        self.risk(&[Trouble::Descriptors, Trouble::Reads])?;
         self.live()?.state.disk(self.pid).list(directory)
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.risk(&[Trouble::Writes])?;
         self.writing()?.state.disk(self.pid).create_dir(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.risk(&[Trouble::Descriptors])?;
         let inode = self.live()?.state.disk(self.pid).find(path)?;
         self.sync_inode(inode)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.risk(&[Trouble::Writes])?;
         self.writing()?.state.disk(self.pid).link(from, to)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.risk(&[Trouble::Writes])?;
         self.writing()?.state.disk(self.pid).rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.risk(&[Trouble::Writes])?;
         self.writing()?.state.disk(self.pid).remove(path)
     }
 
     /// The machine with the index 3 has the name `db-3`.
     fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        self.risk(&[Trouble::Descriptors, Trouble::Names])?;
         let parts = name.strip_prefix("db-").and_then(|rest| rest.split_once(':'));
         let found =
             parts.and_then(|(machine, port)| Some((ip(machine.parse().ok()?), port.parse().ok()?)));
@@ -255,18 +282,21 @@ impl Kernel for Calls {
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<Fd> {
+        self.risk(&[Trouble::Descriptors])?;
         let state = &mut self.live()?.state;
         let fd = state.network.listen(ip(state.processes[self.pid].machine), address)?;
         Ok(self.own(state, fd))
     }
 
     fn accept(&self, listener: Fd) -> io::Result<(Fd, SocketAddr)> {
+        self.risk(&[Trouble::Descriptors])?;
         let state = &mut self.live()?.state;
         let (fd, peer) = state.network.accept(listener)?;
         Ok((self.own(state, fd), peer))
     }
 
     fn connect(&self, address: SocketAddr) -> io::Result<Fd> {
+        self.risk(&[Trouble::Descriptors])?;
         let state = &mut self.live()?.state;
         let fd = state.network.connect(ip(state.processes[self.pid].machine), address);
         Ok(self.own(state, fd))
@@ -289,6 +319,7 @@ impl Kernel for Calls {
     }
 
     fn serve_http(&self, mut address: SocketAddr, respond: Responder) -> io::Result<Fd> {
+        self.risk(&[Trouble::Descriptors])?;
         let state = &mut self.live()?.state;
         address.set_ip(ip(state.processes[self.pid].machine));
         let fd = state.network.new_fd();
@@ -296,10 +327,11 @@ impl Kernel for Calls {
         Ok(fd)
     }
 
-    fn new_poller(&self) -> Fd {
+    fn new_poller(&self) -> io::Result<Fd> {
+        self.risk(&[Trouble::Descriptors])?;
         let state = &mut self.shared.lock().state;
         let fd = state.network.new_poller();
-        self.own(state, fd)
+        Ok(self.own(state, fd))
     }
 
     fn register(&self, poller: Fd, socket: Fd, token: usize) {

@@ -7,8 +7,9 @@
 //! | part | model |
 //! |---|---|
 //! | processes | start, exit, `SIGTERM`, `SIGKILL`, `SIGSTOP`, and a kill after a given number of writes |
-//! | disks | A power loss keeps any subset of the unsynced sectors and directory changes. A disk can be full or stall. |
+//! | disks | A power loss keeps any subset of the unsynced sectors and directory changes. A disk can be full, stall or have bad sectors. |
 //! | network | TCP with latency, split packets, limited windows, resets, and timeouts after a partition |
+//! | system calls | A call can fail because of a [`Trouble`], such as a lack of file descriptors. |
 //!
 //! ```
 //! use std::time::Duration;
@@ -29,8 +30,10 @@ mod kernel;
 mod network;
 mod scheduler;
 mod state;
+mod trouble;
 mod world;
 
 pub use disk::Tree;
 pub use state::Exit;
+pub use trouble::Trouble;
 pub use world::{Machine, Process, Run, Stuck, World, log, simulate};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -12,6 +13,7 @@ use platform::kernel::{Fd, Responder, Slot};
 
 use crate::disk::{Disk, Inode};
 use crate::network::Network;
+use crate::trouble::Trouble;
 
 /// The index of a process. The process 0 controls the run.
 pub(crate) type Pid = usize;
@@ -52,6 +54,8 @@ pub(crate) struct ProcessState {
     pub(crate) stop: Option<Arc<AtomicBool>>,
     /// The number of writes to the disk or the network after which the process is killed.
     pub(crate) writes_left: Option<u32>,
+    /// A trouble with its odds, which replaces that of the world.
+    pub(crate) trouble: Option<(Trouble, u64)>,
     /// Standard output and standard error, interleaved.
     pub(crate) output: String,
     pub(crate) standard_output: Vec<u8>,
@@ -73,6 +77,10 @@ pub(crate) struct State {
     pub(crate) opened: BTreeMap<Fd, (Pid, Opened)>,
     pub(crate) http: BTreeMap<Fd, (Pid, SocketAddr, Responder)>,
     pub(crate) planted: Option<String>,
+    /// The current trouble, and the number of affected calls among which one fails.
+    pub(crate) trouble: Option<(Trouble, u64)>,
+    /// The time since the start of the run at which the last trouble ended.
+    pub(crate) trouble_ended: Duration,
     pub(crate) rng: Rng,
     /// The panics of live processes.
     pub(crate) panics: Vec<String>,
@@ -86,9 +94,22 @@ pub(crate) fn ip(machine: usize) -> IpAddr {
 
 impl State {
     pub(crate) fn new(rng: &mut Rng) -> Self {
+        let (planted, trouble, trouble_ended) = Default::default();
         let (machines, processes, opened, http, panics, log) = Default::default();
         let (network, rng) = (Network::new(rng.fork(1)), rng.fork(2));
-        Self { machines, processes, network, opened, http, planted: None, rng, panics, log }
+        Self {
+            machines,
+            processes,
+            network,
+            opened,
+            http,
+            planted,
+            trouble,
+            trouble_ended,
+            rng,
+            panics,
+            log,
+        }
     }
 
     pub(crate) fn add_machine(&mut self) -> usize {
@@ -107,6 +128,15 @@ impl State {
 
     pub(crate) fn disk(&mut self, pid: Pid) -> &mut Disk {
         &mut self.machines[self.processes[pid].machine].disk
+    }
+
+    /// Fails at random if `trouble` is present. The controlling process is exempt.
+    pub(crate) fn risk(&mut self, pid: Pid, trouble: Trouble) -> io::Result<()> {
+        match self.processes[pid].trouble.or(self.trouble).filter(|it| it.0 == trouble && pid != 0)
+        {
+            Some((_, odds)) if self.rng.below(odds) == 0 => Err(trouble.error()),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn close(&mut self, fd: Fd) {

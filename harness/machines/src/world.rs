@@ -16,6 +16,7 @@ use crate::disk::Tree;
 use crate::kernel::Calls;
 use crate::scheduler::Shared;
 use crate::state::{Exit, Opened, ProcessState, ip};
+use crate::trouble::Trouble;
 
 /// The real time without a change of turns after which a run counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
@@ -153,6 +154,23 @@ impl World {
         self.0.lock().state.network.heal();
     }
 
+    /// Makes one in `odds` of the calls that `trouble` affects fail, in all processes except the controlling one.
+    pub fn begin_trouble(&self, trouble: Trouble, odds: u64) {
+        self.0.lock().state.trouble = Some((trouble, odds));
+    }
+
+    /// Returns `true` if there has been trouble at any time since `time`.
+    pub fn had_trouble_since(&self, time: Duration) -> bool {
+        let state = &self.0.lock().state;
+        state.trouble.is_some() || state.trouble_ended > time
+    }
+
+    /// Reverts [`begin_trouble`](Self::begin_trouble).
+    pub fn end_trouble(&self) {
+        let state = &mut self.0.lock().state;
+        (state.trouble, state.trouble_ended) = (None, self.elapsed());
+    }
+
     /// Returns the lines that [`log`] has received since `time`.
     pub fn log_since(&self, time: Duration) -> Vec<String> {
         let log = &self.0.lock().state.log;
@@ -181,7 +199,7 @@ impl World {
         let response = Arc::new(OnceLock::new());
         let (written, awaited) = (Arc::clone(&response), Arc::clone(&response));
         Calls { shared: Arc::clone(&self.0), pid }
-            .spawn(Box::new(move || drop(written.set(respond(request)))));
+            .start(Box::new(move || drop(written.set(respond(request)))));
         self.0.wait(0, Box::new(move || awaited.get().is_some()), timeout);
         response.get().cloned()
     }
@@ -227,7 +245,7 @@ impl Machine {
             pid: self.shared.lock().add_process(process),
         };
         let own = calls.clone();
-        calls.spawn(Box::new(move || {
+        calls.start(Box::new(move || {
             let code = catch_unwind(AssertUnwindSafe(main)).unwrap_or(PANICKED);
             own.shared.lock().end(own.pid, Exit::Code(code));
         }));
@@ -279,6 +297,15 @@ impl Machine {
     /// Makes the disk full once files have been created or extended `room` more times. `None` removes the limit.
     pub fn limit_disk(&self, room: Option<u32>) {
         self.shared.lock().state.machines[self.index].disk.room = room;
+    }
+
+    /// Makes the sector with the byte `offset` of the file `path` unreadable, until it is overwritten completely.
+    ///
+    /// # Panics
+    /// Panics if `path` is not a file.
+    pub fn spoil(&self, path: &str, offset: usize) {
+        let disk = &mut self.shared.lock().state.machines[self.index].disk;
+        disk.spoil(Path::new(path), offset).expect("the path is a file");
     }
 
     /// Returns a copy of the file or directory at `path`, including data that is not durable.
@@ -356,6 +383,11 @@ impl Process {
     /// Kills the process after `count` more writes to its disk or the network.
     pub fn kill_after_writes(&self, count: Option<u32>) {
         self.with(|process| process.writes_left = count);
+    }
+
+    /// Like [`World::begin_trouble`], for this process only.
+    pub fn begin_trouble(&self, trouble: Trouble, odds: u64) {
+        self.with(|process| process.trouble = Some((trouble, odds)));
     }
 
     /// Sends `SIGSTOP` or `SIGCONT`. The connections of a frozen process stay open.

@@ -26,6 +26,7 @@ use self::settings::{Kind, Settings};
 use self::supervisor::Supervisor;
 use crate::failure::Failure;
 use crate::report::Report;
+use crate::site::SECOND;
 
 /// Executes the run of `seed`, with a planted `bug` if there is one.
 pub fn run(seed: u64, bug: Option<Bug>) -> Report {
@@ -49,6 +50,13 @@ fn supervise(world: &World, history: &Arc<History>, mut rng: Rng) -> Result<(), 
         restore::run(&supervisor, &mut rng)?;
     }
     for restarts_left in (0..if settings.is_durable() { 3 } else { 1 }).rev() {
+        for _ in 0..if settings.is_durable() { rng.below(3) } else { 0 } {
+            let process = supervisor.spawn("the application", application::main);
+            supervisor.hamper(&process, &mut rng);
+            process.wait(SECOND);
+            process.kill();
+            supervisor.wait(&process)?;
+        }
         let process = supervisor.spawn("the application", application::main);
         if restarts_left > 0 && rng.below(4) > 0 {
             let most = 64 << rng.below(6);

@@ -3,12 +3,20 @@
 use std::time::Duration;
 
 use cluster::Rng;
+use machines::{Process, Trouble};
 use platform::thread::sleep;
 
 use crate::site::{HostId, SECOND, Site};
 
-/// Injects a few faults, one after another.
+/// Injects a few faults, one after another. Meanwhile, some system calls may fail on all machines.
 pub(crate) fn strike(site: &Site, mut rng: Rng) {
+    let mut own = rng.clone().fork(0);
+    let trouble = Trouble::ALL.get(own.index(2 * Trouble::ALL.len()));
+    if let Some(&trouble) = trouble {
+        let odds = 1 << own.below(7);
+        site.note(format_args!("# fault: one in {odds} calls fails on all machines: {trouble:?}"));
+        site.world.begin_trouble(trouble, odds);
+    }
     for _ in 0..rng.within(1..=3) {
         sleep(short_or_long(&mut rng));
         let running = site.hosts(|host| host.process.is_some() && !host.is_lost);
@@ -16,6 +24,32 @@ pub(crate) fn strike(site: &Site, mut rng: Rng) {
             strike_once(site, host, &running, &mut rng);
         }
     }
+    if trouble.is_some() {
+        site.note("# the calls no longer fail");
+        site.world.end_trouble();
+    }
+}
+
+/// Makes a few system calls of a new `process` fail.
+pub(crate) fn hamper(site: &Site, process: &Process, rng: &mut Rng) {
+    use Trouble::*;
+    let trouble = [Descriptors, Threads, Reads, Reads, Reads, Writes][rng.index(6)];
+    let odds = if trouble == Threads { 4 } else { 16 } << rng.below(3);
+    site.note(format_args!("# fault: one in {odds} calls of that process fails: {trouble:?}"));
+    process.begin_trouble(trouble, odds);
+}
+
+/// Starts the node on `host` a few times while some of its system calls fail. That must do no lasting harm.
+pub(crate) fn start_falsely(site: &Site, host: HostId, line: &str, rng: &mut Rng) {
+    let disk = site.disk_id(host);
+    for _ in 0..rng.within(1..=8) {
+        let node = site.start_once(host, line);
+        hamper(site, &node, rng);
+        node.wait(SECOND / 4);
+        node.kill();
+        site.finish_node(&node);
+    }
+    site.check_disk_id(host, disk);
 }
 
 /// Returns a delay between a millisecond and two seconds, with every order of magnitude equally likely.

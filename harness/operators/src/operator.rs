@@ -8,10 +8,10 @@ use machines::{Exit, Tree};
 use platform::thread::sleep;
 
 use crate::certificates::ROLES;
-use crate::health;
 use crate::plan::Mistake;
 use crate::site::{DATA, GLANCE, HostId, SECOND, Site, WITHOUT, wait};
 use crate::typing::mistype;
+use crate::{faults, health};
 
 /// The time that the operator waits for a node to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,6 +36,8 @@ pub(crate) struct Operator {
     pub(crate) is_hurried: bool,
     /// Whether the operator continues as soon as a step has ended, like a script.
     pub(crate) is_hasty: bool,
+    /// Whether each start of a node follows a few starts that fail.
+    pub(crate) has_false_starts: bool,
     /// Whether the procedure may need a node that its [situation](crate::situation) has made unavailable.
     pub(crate) may_stall: bool,
     /// Whether only this operator's commands can interrupt the service.
@@ -51,6 +53,7 @@ impl Operator {
             has_erred: false,
             is_hurried: false,
             is_hasty: false,
+            has_false_starts: false,
             may_stall: false,
             watches_service: false,
         }
@@ -153,14 +156,15 @@ impl Operator {
         }
     }
 
-    /// Runs a command that is killed, or whose machine fails, after some of its writes.
+    /// Runs a command that is killed or loses its machine after some of its writes, or whose system calls fail.
     pub(crate) fn interrupted(&mut self, host: HostId, command: &str) -> String {
         let (process, machine) = (self.site.begin(host, command), self.site.machine(host));
         let most = 8 << self.rng.below(3);
         let (writes, how) =
-            (self.rng.below(most) as u32, if host == 0 { 0 } else { self.rng.below(3) });
+            (self.rng.below(most) as u32, if host == 0 { 0 } else { self.rng.below(4) });
         match how {
             2 => machine.limit_disk(Some(writes / 2)),
+            3 => faults::hamper(&self.site, &process, &mut self.rng),
             _ => process.kill_after_writes(Some(writes)),
         }
         let outcome = self.site.finish(&process);
@@ -198,7 +202,11 @@ impl Operator {
             .filter(|_| self.slips(Mistake::Mistype, &format!("`{line}` is mistyped")));
         let is_foreign = self.choose_directory(host, line) == Some(EARLIER_CLUSTER);
         if !self.slips(Mistake::Skip, &format!("the node on db-{host} is not started")) {
-            site.start(host, old.or(wrong).as_deref().unwrap_or(line));
+            let used = old.or(wrong).unwrap_or_else(|| line.to_owned());
+            if self.has_false_starts {
+                faults::start_falsely(&site, host, &used, &mut self.rng.clone().fork(4));
+            }
+            site.start(host, &used);
         }
         site.host(host, |it| it.right_line = line.to_owned());
         if is_foreign && site.state().is_distinct && self.await_ready(host).is_ok() {

@@ -60,7 +60,7 @@ impl Plan {
         Self { bug, ..self }
     }
 
-    /// Returns the plans that lack one step, or its faults, situation, haste or mistake.
+    /// Returns the plans that lack one step, or its faults, situation, haste, false starts or mistake.
     pub(crate) fn simpler(&self) -> Vec<Self> {
         let mut plans = Vec::new();
         for (index, &step) in self.steps.iter().enumerate() {
@@ -69,6 +69,7 @@ impl Plan {
                 Some(Step { has_faults: false, ..step }),
                 Some(Step { situation: None, ..step }),
                 Some(Step { is_hasty: false, ..step }),
+                Some(Step { has_false_starts: false, ..step }),
                 Some(Step { mistake: None, ..step }),
             ];
             for variant in variants.into_iter().filter(|variant| *variant != Some(step)) {

@@ -24,6 +24,7 @@ const REMEDIES: &[&str] = &[
     "check the addresses to join",
     "check the disk",
     "check the id and",
+    "check the name",
     "choose another id",
     "correct the options",
     "create it before the first start",
@@ -38,6 +39,7 @@ const REMEDIES: &[&str] = &[
     "expected only the members",
     "its number of nodes",
     "put it back",
+    "raise the limit on",
     "run that command again",
     "run the restore again",
     "start only that node",
@@ -207,7 +209,8 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
     let advises = |phrase| {
         (is_right || has_listen) && refusal.as_ref().is_some_and(|words| words.contains(phrase))
     };
-    let must_empty = EMPTY_IT.into_iter().any(advises);
+    let must_empty = EMPTY_IT.into_iter().any(advises)
+        || advises("check the disk") && site.host(host, |it| it.has_bad_sector);
     let (line, port) = site.host(host, |it| (it.right_line.clone(), it.port));
     let restore = site.host(host, |it| it.restore.clone());
     if advises("run the restore again") && !restore.is_empty() {

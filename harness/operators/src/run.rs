@@ -100,7 +100,14 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
             if !step.is_hasty {
                 keep_copies(site);
             }
+            let disks =
+                Vec::from_iter(site.members().into_iter().map(|it| (it, site.disk_id(it.1))));
             let has_erred = perform(site, &step, &mut clients)?;
+            for ((id, host), disk) in disks {
+                if !has_erred && step.keeps_disks() && site.members().get(&id) == Some(&host) {
+                    site.check_disk_id(host, disk);
+                }
+            }
             evidence(site)?;
             if has_erred {
                 break;
@@ -153,7 +160,7 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<bool,
     let bystander = situation.map(|it| Bystander::new(site, it, rng.fork(3)));
     let bystander = bystander.transpose().map_err(stalled)?;
     let mut operator = Operator::new(site, rng.fork(0), step.mistake);
-    operator.is_hasty = step.is_hasty;
+    (operator.is_hasty, operator.has_false_starts) = (step.is_hasty, step.has_false_starts);
     let (struck, own) = (Arc::clone(site), rng.fork(1));
     let nemesis = step.has_faults.then(|| spawn(move || faults::strike(&struck, own)));
     let mut second = Operator::new(site, rng.fork(2), None);

@@ -55,6 +55,8 @@ pub(crate) struct Host {
     pub(crate) was_sole_voter: bool,
     /// Whether another machine has continued with a copy of this machine's directory.
     pub(crate) is_copied: bool,
+    /// Whether a check of the disk would find that it must be replaced.
+    pub(crate) has_bad_sector: bool,
     pub(crate) process: Option<Process>,
     restart_at: Duration,
     /// The last words of the node, if it exited with an error since the operator last started it.
@@ -326,7 +328,25 @@ impl Site {
         self.recorders.spawn(machine, &words, move || program.main())
     }
 
-    /// Starts `PROGRAM run` without the service manager.
+    /// Starts a node from the terminal of `host`, without the service manager.
+    pub(crate) fn start_once(&self, host: HostId, line: &str) -> Process {
+        self.typed(host, format_args!("{} run {line} &", self.program));
+        self.state().announced.extend(own_entry(line));
+        let list = option(line, "--nodes").unwrap_or_default();
+        self.state().given.extend(list.split(',').filter_map(entry));
+        self.spawn_node(&self.machine(host), line)
+    }
+
+    /// Like [`finish`](Self::finish), for a node. Its last words must name a remedy.
+    pub(crate) fn finish_node(&self, node: &Process) -> Outcome {
+        let outcome = self.finish(node);
+        if let Exit::Code(1..) = outcome.exit {
+            self.state().refusals.insert(error_line(&outcome.output).to_owned());
+        }
+        outcome
+    }
+
+    /// Starts `PROGRAM run`, and leaves the transcript unchanged.
     pub(crate) fn spawn_node(&self, machine: &Machine, line: &str) -> Process {
         let fixed = format!(
             "--cluster {CLUSTER} --data {DATA} --metrics-addr 0.0.0.0:{METRICS_PORT} --insecurely"
@@ -428,11 +448,7 @@ impl Site {
         if self.has_wrong_clocks {
             self.set_clock_lag(host, Duration::from_secs(platform::random() % 1_000_000));
         }
-        self.typed(host, format_args!("{} run {line} &", self.program));
-        self.state().announced.extend(own_entry(line));
-        let list = option(line, "--nodes").unwrap_or_default();
-        self.state().given.extend(list.split(',').filter_map(entry));
-        let process = self.spawn_node(&self.machine(host), line);
+        let process = self.start_once(host, line);
         self.host(host, |it| {
             if !it.line.is_empty() && it.line == it.right_line {
                 it.earlier_lines.push(it.line.clone());
@@ -452,8 +468,29 @@ impl Site {
         process.inspect(Process::terminate).is_some_and(|it| wait(&it).is_success())
     }
 
+    /// Returns the id that the node on `host` has given to its disk, if that disk has a log.
+    pub(crate) fn disk_id(&self, host: HostId) -> Option<String> {
+        let copy = |name| self.machine(host).copy(&format!("{DATA}/{name}"));
+        let (Tree::File(text), Tree::Directory(log)) = copy("identity").zip(copy("journal"))?
+        else {
+            return None;
+        };
+        let is_segment =
+            |name: &str| name.strip_prefix("segment-").is_some_and(|it| it.parse::<u64>().is_ok());
+        log.keys().filter_map(|it| it.to_str()).find(|it| is_segment(it))?;
+        Some(str::from_utf8(&text).ok()?.lines().next()?.to_owned())
+    }
+
+    /// Fails the run if `host` no longer has the disk id `before`. Its node was emptied, or has taken its disk for a new one.
+    pub(crate) fn check_disk_id(&self, host: HostId, before: Option<String>) {
+        if before.is_some() && self.disk_id(host) != before {
+            self.ledger().fail("a passing fault costs a disk", format!("on db-{host}"));
+        }
+    }
+
     pub(crate) fn empty(&self, host: HostId) {
         self.typed(host, format_args!("rm -r {DATA}; mkdir {DATA}"));
+        self.host(host, |it| it.has_bad_sector = false);
         self.machine(host).put(DATA, Some(&Tree::empty()));
     }
 
@@ -514,6 +551,7 @@ impl Host {
             is_outlived: false,
             was_sole_voter: false,
             is_copied: false,
+            has_bad_sector: false,
             process: None,
             restart_at: Duration::ZERO,
             refusal: None,

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use cluster::NodeId;
-use cluster::store::{Journal, OpenError, Store, fail_node};
+use cluster::store::{Journal, OpenError, Store, fail_node, remedy_for};
 use platform::fs;
 use platform::sync::lock;
 use quorum::Config;
@@ -50,9 +50,8 @@ impl Tables for Directory {
 
     fn create(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
         let path = self.0.join(node.to_string());
-        if fs::exists(&path) {
-            fs::remove_dir_all(&path)?;
-        }
+        let advise = |it| io::Error::other(format!("{}: {it}{}", path.display(), remedy_for(&it)));
+        fs::if_present(fs::remove_dir_all(&path)).map_err(advise)?;
         self.open(node)
     }
 }

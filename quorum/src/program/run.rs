@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context;
 use cluster::call::Caller;
 use cluster::cli::{Failure, Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
 use cluster::net::owner_of;
@@ -108,7 +107,8 @@ impl Run {
             let security = tls.into_iter().fold(security, Security::with_tls);
             resp::Server::start_on(frontend, listener, limits, security)
         };
-        let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
+        let failed = |source| Failure::System { attempt: "serve Redis clients".to_owned(), source };
+        let frontend = listener.map(serve).transpose().map_err(failed)?;
         if let Some(frontend) = &frontend {
             // The longest step is the computation of the window, which makes two calls in sequence.
             let limit = call_timeout.saturating_mul(2).saturating_add(STALL_MARGIN);

@@ -26,7 +26,7 @@ use fjall::config::PinningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
 pub use self::error::capture_table_errors;
-use self::error::{advice_on_space, cause, damaged};
+use self::error::{advice, cause, damaged};
 use self::writer::{BATCH_KEY, PIECE, Progress, Work, Writer};
 use crate::storage::long_keys::{self, stored_key};
 use crate::storage::prefetch::Prefetcher;
@@ -137,7 +137,7 @@ impl InDirectories {
     ) -> io::Result<T> {
         let path = self.path.join(node.to_string());
         action(&path).map_err(|error| {
-            let (path, advice) = (path.display(), advice_on_space(&error));
+            let (path, advice) = (path.display(), advice(&error));
             let message = format!("cannot {attempt} the table in {path}: {error}{advice}");
             io::Error::new(error.kind(), message)
         })

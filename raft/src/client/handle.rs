@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use cluster::call::{
-    self, Attempt, ConnectionErrors, Operation, Prepared, RetryDecision, TimerThread,
-};
+use cluster::call::{self, Attempt, ConnectionErrors, Operation, Prepared, RetryDecision};
 use cluster::encoding::{self, round_trip};
 use cluster::many::{GroupId, GroupPort, Many};
 use cluster::{NodeId, Port, TooLong};
@@ -57,12 +55,12 @@ impl<S: StateMachine> Handle<S> {
     /// [`Client::over`](crate::Client::over), except that the handles share one timer thread.
     ///
     /// # Panics
-    /// Panics if the operating system cannot start a thread.
+    /// Panics if [`Port::timer`] panics.
     pub fn over_groups(
         port: &Arc<dyn Port<Many<Raft<S>>>>,
         groups: impl IntoIterator<Item = GroupId>,
     ) -> Vec<Self> {
-        let (timer, meter) = (Arc::new(TimerThread::start()), Meter::new(&Arc::from("raft")));
+        let (timer, meter) = (port.timer(), Meter::new(&Arc::from("raft")));
         let over = |group| {
             let port = Arc::new(GroupPort::new(Arc::clone(port), group));
             let client =
@@ -74,9 +72,8 @@ impl<S: StateMachine> Handle<S> {
 
     /// Like [`over`](Handle::over), but uses `group` as the cluster's name in metrics and log events.
     pub(crate) fn over_group(port: Arc<dyn Port<Raft<S>>>, group: &str) -> Self {
-        let meter = Meter::new(&Arc::from(group));
-        let client =
-            ClientState::new(port, Arc::new(TimerThread::start()), meter, Self::OUTSTANDING_MAX);
+        let (timer, meter) = (port.timer(), Meter::new(&Arc::from(group)));
+        let client = ClientState::new(port, timer, meter, Self::OUTSTANDING_MAX);
         Self::new(client.remote(), Self::TIMEOUT)
     }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::call::TimerThread;
 use cluster::threads::Threads;
 use cluster::{Emitted, NodeId, Port};
 use crossbeam_channel::Receiver;
@@ -46,8 +45,8 @@ pub(crate) fn watch_port<S: StateMachine>(
         return Ok(());
     }
     // The polls are neither logged nor counted. Their failures can be normal, for example when all nodes stop at once.
-    let client =
-        ClientState::new(port, Arc::new(TimerThread::start()), Meter::silent(), usize::MAX);
+    let timer = port.timer();
+    let client = ClientState::new(port, timer, Meter::silent(), usize::MAX);
     watch(&Arc::from(group), receiver, nodes, &Handle::new(client, EVERY)).map(drop)
 }
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
-use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, node, span};
+use cluster::cli::{Failure, Redis, RedisPort, RedisSecurity, Serving, node, span};
 use raft::{Client, Config, Handle, ReadLevel, Service};
 use resp::Security;
 
@@ -118,7 +117,8 @@ impl Run {
             let security = tls.into_iter().fold(security, Security::with_tls);
             resp::Server::start_on(frontend, listener, limits, security)
         };
-        let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
+        let failed = |source| Failure::System { attempt: "serve Redis clients".to_owned(), source };
+        let frontend = listener.map(serve).transpose().map_err(failed)?;
         if let Some(frontend) = &frontend {
             running.add_stall_check(frontend.stall_check(STALL_LIMIT));
         }

@@ -89,7 +89,7 @@ pub fn skip<S: StateMachine>(
     [path.as_ref(), &path.as_ref().join("journal")]
         .into_iter()
         .try_for_each(|it| resume(it, index))?;
-    let path = super::journal_in(path.as_ref());
+    let path = super::journal_in(path.as_ref())?;
     let mut is_changed = false;
     let mend = |bytes: &[u8]| {
         let mended = without(bytes, index);
@@ -123,7 +123,7 @@ pub fn skip<S: StateMachine>(
     }
     let is_in_snapshot = covered(&records) >= index;
     let (new, backup) = siblings(&path, index);
-    if !is_changed && fs::exists(&backup) {
+    if !is_changed && exists(&backup)? {
         sync_parent(&path)?;
         return Ok(Skipped { backup, is_in_snapshot });
     }
@@ -144,7 +144,7 @@ pub fn skip<S: StateMachine>(
 /// Moves the new journal to `path`, if the original journal has been moved away.
 fn resume(path: &Path, index: LogIndex) -> Result<(), SkipError> {
     let (new, backup) = siblings(path, index);
-    if !fs::exists(path) && fs::exists(&backup) && fs::exists(&new) {
+    if !exists(path)? && exists(&backup)? && exists(&new)? {
         sync_parent(path)?;
         fs::rename(&new, path).map_err(moving(&new))?;
         sync_parent(path)?;
@@ -155,6 +155,10 @@ fn resume(path: &Path, index: LogIndex) -> Result<(), SkipError> {
 /// Returns the paths of the new journal and of the backup.
 fn siblings(path: &Path, index: LogIndex) -> (PathBuf, PathBuf) {
     (beside(path, "new"), beside(path, &format!("before-{index}")))
+}
+
+fn exists(path: &Path) -> Result<bool, SkipError> {
+    fs::exists(path).map_err(moving(path))
 }
 
 fn sync_parent(path: &Path) -> Result<(), SkipError> {

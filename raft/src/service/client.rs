@@ -26,10 +26,10 @@ pub struct Client<S: StateMachine> {
 impl<S: StateMachine> Client<S> {
     /// Creates a client that sends its requests through `port`, in any runtime.
     ///
-    /// The client's timer threads exit once it, its clones and their calls have been dropped and the session is closed.
+    /// The client releases `port` once it, its clones and their calls have been dropped and the session is closed.
     ///
     /// # Panics
-    /// Panics if the operating system cannot start a thread.
+    /// Panics if [`Port::timer`] panics.
     pub fn over(port: Arc<dyn Port<Service<S>>>) -> Self {
         Self::over_group(port, "raft")
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cluster::call::TimerThread;
 use cluster::{Extended, NoAnswer, Node, NodeId, Port, ReplyTo, Sink, TooLong};
 use platform::sync::lock;
 
@@ -70,6 +71,10 @@ impl<S: StateMachine> Port<Service<S>> for TimedPort<S> {
 
     fn is_refused(&self, node: NodeId) -> bool {
         self.inner.is_refused(node)
+    }
+
+    fn timer(&self) -> Arc<TimerThread> {
+        self.inner.timer()
     }
 }
 

@@ -81,7 +81,7 @@ impl Replica {
         let directory = directory.into();
         Config::durable(move |opening| {
             let own = directory.join(opening.node.to_string());
-            if !platform::fs::is_dir(&own) {
+            if !platform::fs::is_dir(&own)? {
                 let remedy =
                     "pass the same directory to `Replica::one_per_node` and to the builder";
                 return Err(format!("there is no log in {}: {remedy}", own.display()).into());

@@ -311,9 +311,9 @@ fn batch_can_be_filled_exactly_to_its_limit() -> anyhow::Result<()> {
 fn each_head_is_replayed_once_and_the_oldest_outlives_its_segment() -> anyhow::Result<()> {
     let directory = TempDir::new()?;
     fs::write(directory.path().join(wal::LOCK_FILE), "")?;
-    assert!(!Wal::is_begun(directory.path()));
+    assert!(!Wal::exists(directory.path()).unwrap());
     read(directory.path())?;
-    assert!(Wal::is_begun(directory.path()));
+    assert!(Wal::exists(directory.path()).unwrap());
     let (mut wal, _) = Wal::open(directory.path(), small().create(false), |_| {})?;
     for head in [b"a", b"b", b"c"] {
         wal.set_head(head)?;

@@ -169,7 +169,8 @@ fn value(arg: &Arg, typed: OsString) -> OsString {
     let parsed = arg.get_value_parser().type_id();
     let is = |types: &[TypeId]| types.iter().any(|it| parsed == *it);
     let is_data = is(&[TypeId::of::<String>(), TypeId::of::<OsString>()])
-        || (is(&[TypeId::of::<PathBuf>()]) && platform::fs::exists(Path::new(&typed)));
+        || (is(&[TypeId::of::<PathBuf>()])
+            && platform::fs::exists(Path::new(&typed)).unwrap_or(false));
     let Some(text) = typed.to_str().filter(|_| !is_data).map(clean) else { return typed };
     if arg.get_value_delimiter() == Some(',') {
         list(text).into()

@@ -30,7 +30,7 @@ impl BackupTarget {
         write: impl FnOnce(&mut dyn Write) -> Result<T, E>,
     ) -> Result<T, E> {
         if !self.is_stream() {
-            if wal::Wal::is_begun(platform::fs::parent(&self.file)) {
+            if wal::Wal::exists(platform::fs::parent(&self.file))? {
                 let problem = "its directory is a node's journal, expected any other directory";
                 return Err(io::Error::other(problem).into());
             }

@@ -4,6 +4,7 @@ use std::io;
 
 use crate::runtime::net::process::NodeDown;
 use crate::runtime::net::{DataDirError, StartError, TlsError};
+use crate::runtime::store::remedy_for;
 use crate::{InvalidConfig, NodeId};
 
 /// The error returned when a command fails.
@@ -31,7 +32,7 @@ pub enum Failure {
         node: NodeId,
     },
     /// An operating system call failed.
-    #[error("cannot {attempt}: {source}")]
+    #[error("cannot {attempt}: {source}{}", remedy_for(source))]
     System {
         /// The operation that failed.
         attempt: String,

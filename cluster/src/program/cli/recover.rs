@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use wal::Wal;
 
 use super::{Failure, node};
 use crate::runtime::net::{
     DataDirError, Skips, Succession, accept_old_copy, check_pattern, check_unused, forget_lost,
-    owner_of, read_succession, store_succession,
+    is_log, owner_of, read_succession, store_succession,
 };
 use crate::{InvalidConfig, Members, Node, NodeId};
 
@@ -35,7 +34,7 @@ fn data_directory(path: PathBuf) -> PathBuf {
     // The name of the journal may be hidden behind `.` or a link.
     let real = if platform::is_simulated() { None } else { path.canonicalize().ok() };
     let mut spellings = [Some(path.clone()), real].into_iter().flatten();
-    let journal = spellings.find(|it| it.ends_with("journal") && Wal::is_begun(it));
+    let journal = spellings.find(|it| it.ends_with("journal") && is_log(it).unwrap_or(false));
     journal.map_or(path, |it| platform::fs::parent(&it).to_owned())
 }
 
@@ -111,7 +110,7 @@ impl RecoverArgs {
         let nodes = Vec::from_iter(nodes.iter().copied().chain(known));
         if survivors.is_empty() {
             Ok(None)
-        } else if self.is_journal() {
+        } else if self.is_journal()? {
             recover(survivors).map(Some)
         } else {
             forget_lost(data, &nodes, survivors, || recover(survivors)).map(Some)
@@ -119,8 +118,8 @@ impl RecoverArgs {
     }
 
     /// Returns `true` if the directory is the journal of a node without a server. A journal tolerates no further files.
-    fn is_journal(&self) -> bool {
-        Wal::is_begun(&self.data)
+    fn is_journal(&self) -> Result<bool, DataDirError> {
+        is_log(&self.data)
     }
 
     /// Returns the term and the index by which the log ranks among the survivors, given those of its `last` entry. A
@@ -139,7 +138,7 @@ impl RecoverArgs {
     /// # Errors
     /// Fails if the directory cannot be written.
     pub fn record(&self, base: (u64, u64), term: u64) -> Result<(), DataDirError> {
-        if self.is_journal() {
+        if self.is_journal()? {
             return Ok(());
         }
         store_succession(&self.data, &Succession { base, term, survivors: self.survivors.clone() })

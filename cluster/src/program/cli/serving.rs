@@ -246,13 +246,14 @@ impl Serving {
         add: impl FnMut() -> Result<T, E> + Send + 'static,
     ) -> Result<(), Failure> {
         let joined_in = Some(&*self.data).filter(|_| !self.join.is_empty());
-        Promotion::new(self.id, joined_in).start(add).map_err(Failure::system("start a thread"))
+        Ok(Promotion::new(self.id, joined_in).start(add)?)
     }
 
     /// Requires the data directory to exist. A node that started empty because its volume was not mounted would have
     /// lost its durable state.
     fn check_data(&self) -> Result<(), Failure> {
-        if fs::is_dir(&self.data) {
+        let failed = Failure::system(format!("check {}", self.data.display()));
+        if fs::is_dir(&self.data).map_err(failed)? {
             return Ok(());
         }
         let expected =

@@ -61,9 +61,10 @@ impl<N: Node> Caller<N> {
     /// calls start at the node that responded last.
     ///
     /// # Panics
-    /// Panics if the timer thread cannot be spawned.
+    /// Panics if [`Port::timer`] panics.
     pub fn over(port: Arc<dyn Port<N>>) -> Self {
-        Self::with_timer(port, Arc::new(TimerThread::start()))
+        let timer = port.timer();
+        Self::with_timer(port, timer)
     }
 
     /// Like [`over`](Caller::over), but shares a timer thread with other callers. After the thread is

@@ -2,41 +2,60 @@
 //!
 //! A cluster in one process has the logs `n1`, `n2` and so on. A server has the log `journal`, beside other files.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use platform::fs;
 use wal::Wal;
 
 use crate::{InvalidConfig, Members, NodeId};
 
 /// Checks that `members` can run in `directory` as a cluster in one process.
 pub(super) fn check_for_threads(directory: &Path, members: &Members) -> Result<(), InvalidConfig> {
-    let own = of_nodes(directory).map(|it| it.1).chain([directory.to_owned()]);
-    if let Some(log) = own.map(|it| it.join("journal")).find(|it| Wal::is_begun(it)) {
-        return Err(other_method(directory, &log, "serve"));
+    let nodes = of_nodes(directory)?;
+    for log in nodes.iter().map(|it| &*it.1).chain([directory]).map(|it| it.join("journal")) {
+        if is_log(&log)? {
+            return Err(other_method(directory, &log, "serve"));
+        }
     }
-    let omitted =
-        of_nodes(directory).filter(|(id, log)| !members.contains(*id) && Wal::is_begun(log));
-    let Some((id, log)) = omitted.max() else { return Ok(()) };
-    let expected = format!(
-        "at least {}, because {} has data; delete it if {id} was removed",
-        id.get(),
-        log.display()
-    );
-    Err(InvalidConfig::new("count", members.count(), expected))
+    for (id, log) in nodes.iter().rev() {
+        if !members.contains(*id) && is_log(log)? {
+            let expected = format!(
+                "at least {}, because {} has data; delete it if {id} was removed",
+                id.get(),
+                log.display()
+            );
+            return Err(InvalidConfig::new("count", members.count(), expected));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a server can run in `directory`.
 #[cfg(feature = "net")]
 pub(super) fn check_for_server(directory: &Path) -> Result<(), InvalidConfig> {
-    let mut logs = of_nodes(directory).map(|it| it.1).chain([directory.to_owned()]);
-    logs.find(|it| Wal::is_begun(it))
-        .map_or(Ok(()), |log| Err(other_method(directory, &log, "start")))
+    for log in of_nodes(directory)?.iter().map(|it| &*it.1).chain([directory]) {
+        if is_log(log)? {
+            return Err(other_method(directory, log, "start"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the entries of `directory` that are named after a node, such as `n1` or `1`.
-fn of_nodes(directory: &Path) -> impl Iterator<Item = (NodeId, PathBuf)> {
-    let entries = platform::fs::list(directory).into_iter().flatten();
-    entries.filter_map(|(name, _)| Some((name.to_str()?.parse().ok()?, directory.join(name))))
+fn of_nodes(directory: &Path) -> Result<BTreeSet<(NodeId, PathBuf)>, InvalidConfig> {
+    let entries = fs::if_present(fs::list(directory)).map_err(unreadable(directory))?;
+    let names = entries.into_iter().flatten().map(|it| it.0);
+    Ok(names.filter_map(|it| Some((it.to_str()?.parse().ok()?, directory.join(it)))).collect())
+}
+
+fn is_log(path: &Path) -> Result<bool, InvalidConfig> {
+    Wal::exists(path).map_err(unreadable(path))
+}
+
+fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> InvalidConfig {
+    move |error| InvalidConfig::new("directory", path.display(), format!("a readable one: {error}"))
 }
 
 fn other_method(directory: &Path, log: &Path, method: &str) -> InvalidConfig {

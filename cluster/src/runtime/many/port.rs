@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use calls::TimerThread;
+
 use super::{GroupId, Many, NoSuchGroup, Tagged};
 use crate::contract::port::{Port, ReplyTo};
 use crate::{NoAnswer, Node, NodeId};
@@ -42,5 +44,9 @@ impl<N: Node> Port<N> for GroupPort<N> {
 
     fn is_refused(&self, node: NodeId) -> bool {
         self.all.is_refused(node)
+    }
+
+    fn timer(&self) -> Arc<TimerThread> {
+        self.all.timer()
     }
 }

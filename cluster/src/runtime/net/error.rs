@@ -4,6 +4,7 @@ use std::io;
 
 use super::identity::data_dir::DataDirError;
 use crate::InvalidConfig;
+use crate::runtime::store::remedy_for;
 
 /// The error returned when a server or client fails to start.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +16,7 @@ pub enum StartError {
     #[error(transparent)]
     Directory(#[from] DataDirError),
     /// An operating system call failed.
-    #[error("{attempt}: {source}")]
+    #[error("{attempt}: {source}{}", remedy_for(source))]
     System {
         /// The operation that failed.
         attempt: String,

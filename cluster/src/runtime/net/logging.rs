@@ -1,9 +1,10 @@
 //! Log events for operators, emitted through `tracing` with the target `cluster::net`.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[cfg(feature = "tracing")]
 use tracing::{debug, info, warn};
@@ -11,6 +12,8 @@ use tracing::{debug, info, warn};
 use super::address::Address;
 use super::refusal::{ConnectionError, Refused};
 use crate::NodeId;
+#[cfg(feature = "tracing")]
+use crate::runtime::store::remedy_for;
 
 #[cfg(not(feature = "tracing"))]
 macro_rules! discard {
@@ -18,6 +21,22 @@ macro_rules! discard {
 }
 #[cfg(not(feature = "tracing"))]
 use {discard as debug, discard as info, discard as warn};
+
+/// The time for which [`Recent`] suppresses a repeated warning.
+const QUIET: Duration = Duration::from_secs(10);
+
+/// The warnings that were logged lately. A failure that comes and goes would otherwise flood the log.
+#[derive(Debug, Default)]
+pub(super) struct Recent(BTreeMap<String, Instant>);
+
+impl Recent {
+    /// Records `warning` and returns `true`, unless it is recent.
+    pub(super) fn admit(&mut self, warning: &dyn Display) -> bool {
+        let (now, warning) = (platform::now(), warning.to_string());
+        self.0.retain(|_, at| now < *at + QUIET);
+        !self.0.contains_key(&warning) && self.0.insert(warning, now).is_none()
+    }
+}
 
 /// Logs a new connection to `node`. Client connections use the debug level, because a process may have many.
 pub(super) fn on_open(is_peer: bool, node: NodeId, at: SocketAddr) {
@@ -126,8 +145,10 @@ pub(super) fn unsendable(peer: SocketAddr, problem: &dyn Display) {
     warn!(target: "cluster::net", %peer, %problem, "dropped a frame that cannot be sent");
 }
 
-pub(super) fn cannot_accept(error: &std::io::Error) {
-    warn!(target: "cluster::net", %error, "cannot accept connections");
+pub(super) fn cannot_accept(error: &std::io::Error, recent: &mut Recent) {
+    if recent.admit(error) {
+        warn!(target: "cluster::net", %error, "cannot accept connections{}", remedy_for(error));
+    }
 }
 
 #[cfg(feature = "tls")]

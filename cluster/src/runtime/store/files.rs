@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use platform::fs::{self, Metadata};
 
-use super::remedy::REPLACE;
+use super::remedy::{self, REPLACE};
 
 /// A file or directory that must stay at its path.
 ///
@@ -64,7 +64,7 @@ fn named(path: &Path, error: io::Error) -> io::Error {
     let kind = error.kind();
     let message = match kind {
         io::ErrorKind::NotFound => changed(path, "deleted or moved"),
-        _ => format!("cannot check {}: {error}", path.display()),
+        _ => format!("cannot check {}: {error}{}", path.display(), remedy::of(&error)),
     };
     io::Error::new(kind, message)
 }

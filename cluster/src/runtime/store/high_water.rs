@@ -33,9 +33,7 @@ impl HighWater {
     pub(super) fn open(directory: &Path, log: u64, last: Sequence) -> Result<Self, OpenError> {
         let path = directory.with_file_name(FILE);
         fs::restrict_to_owner(&path);
-        let file = File::open(&path, fs::Mode::Create).map_err(|error| OpenError::Failed {
-            because: format!("cannot open {}: {error}{}", path.display(), remedy::of(&error)),
-        })?;
+        let file = File::open(&path, fs::Mode::Create).map_err(remedy::cannot("open", &path))?;
         let high_water = Self { file, log, unnoted: AtomicU64::new(0) };
         high_water.note_now(last);
         Ok(high_water)
@@ -61,7 +59,7 @@ impl HighWater {
 
 /// Checks the journal in `directory`, which has the id `log` and ends at `last`, against its note, if it has one.
 pub(super) fn check(directory: &Path, log: u64, last: Sequence) -> Result<(), OpenError> {
-    Err(match read(directory) {
+    Err(match read(directory)? {
         Some((id, _)) if id != log => refusal(directory, "the node has used another journal here"),
         Some((_, end)) if end > last => {
             refusal(directory, &format!("the log ends at {last}, expected at least {end}"))
@@ -73,9 +71,9 @@ pub(super) fn check(directory: &Path, log: u64, last: Sequence) -> Result<(), Op
 /// Checks that `directory` has a log if it exists and has a note. An unmounted volume leaves such a directory or link.
 #[cfg(feature = "net")]
 pub(crate) fn check_not_emptied(directory: &Path) -> Result<(), OpenError> {
-    let mut entries = fs::list(fs::parent(directory)).into_iter().flatten();
-    let exists = entries.any(|(name, _)| directory.ends_with(name));
-    match exists && read(directory).is_some() && !wal::Wal::is_begun(directory) {
+    let failed = || remedy::cannot("read", directory);
+    let is_noted = fs::exists(directory).map_err(failed())? && read(directory)?.is_some();
+    match is_noted && !wal::Wal::exists(directory).map_err(failed())? {
         true => Err(refusal(directory, "the log is missing (is its volume mounted?)")),
         false => Ok(()),
     }
@@ -110,8 +108,15 @@ fn note_of(directory: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the id of the log and its end, unless the note is missing or damaged.
-fn read(directory: &Path) -> Option<(u64, Sequence)> {
-    let note = fs::read_to_string(&note_of(directory)?, LENGTH).ok()?;
+fn read(directory: &Path) -> Result<Option<(u64, Sequence)>, OpenError> {
+    let Some(path) = note_of(directory) else { return Ok(None) };
+    match fs::if_present(fs::read_to_string(&path, LENGTH)) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+        note => Ok(note.map_err(remedy::cannot("read", &path))?.as_deref().and_then(parse)),
+    }
+}
+
+fn parse(note: &str) -> Option<(u64, Sequence)> {
     let (log, end) = note.trim_end().split_once(' ')?;
     Some((u64::from_str_radix(log, 16).ok()?, Sequence::new(end.parse().ok()?)))
 }

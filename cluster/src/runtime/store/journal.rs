@@ -93,11 +93,9 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         let segment = platform::limit("journal segment", SERVERS_SEGMENT, 16 << 10..=128 << 10);
         let spares = platform::limit("journal spares", SERVERS_SPARES, 0..=3);
         let options = Self::options().segment_bytes(segment as u64).spares_max(spares);
-        if !Wal::is_begun(path) {
+        if !Wal::exists(path).map_err(remedy::cannot("read", path))? {
             // The server treats a directory without a journal as a new disk.
-            super::expect_new_journal(path).map_err(|error| OpenError::Failed {
-                because: format!("cannot create {}: {error}{}", path.display(), remedy::of(&error)),
-            })?;
+            super::expect_new_journal(path).map_err(remedy::cannot("create", path))?;
         }
         let (journal, records) = Self::open_at(path, options, &node_files, &mut none)?;
         let note = high_water::HighWater::open(path, journal.wal.id(), journal.base)?;
@@ -126,7 +124,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         mut mend: impl FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let path = path.as_ref();
-        if !platform::fs::is_dir(path) {
+        if !platform::fs::is_dir(path).map_err(remedy::cannot("check", path))? {
             let because = format!("{} is not a directory, expected a journal", path.display());
             return Err(OpenError::Failed { because });
         }
@@ -139,10 +137,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         also_watched: &[PathBuf],
         mend: &mut dyn FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
-        let failed = |source| OpenError::Failed {
-            because: format!("cannot create {}: {source}{}", path.display(), remedy::of(&source)),
-        };
-        let files = Os::open(path).map_err(failed)?;
+        let files = Os::open(path).map_err(remedy::cannot("create", path))?;
         let (mut journal, records) =
             Self::recover(files, options, path, mend).map_err(|error| at_path(path, error))?;
         high_water::check(path, journal.wal.id(), journal.base)?;

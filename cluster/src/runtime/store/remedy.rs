@@ -1,16 +1,18 @@
-//! The advice in errors about a node's files.
+//! The advice in errors about a node's files and resources.
+
+use std::io::{self, ErrorKind};
+#[cfg(feature = "journal")]
+use std::path::Path;
 
 #[cfg(feature = "journal")]
-use std::io::{self, ErrorKind};
+use super::OpenError;
 
 /// The end of a message about files that are damaged or gone.
 pub(crate) const REPLACE: &str =
     "; if the other nodes are intact, replace the node as after a lost disk";
 
-/// Returns the end of a message about `error`, which is empty if no remedy is known.
-#[cfg(feature = "journal")]
+/// Returns the end of a message about `error` on a node's data, which is empty if no remedy is known.
 pub(crate) fn of(error: &io::Error) -> &'static str {
-    const EIO: i32 = 5;
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
             "; enlarge the disk, and delete no data files"
@@ -19,10 +21,27 @@ pub(crate) fn of(error: &io::Error) -> &'static str {
         ErrorKind::PermissionDenied => {
             "; the node's user must own the directory and all files in it"
         }
-        _ if cfg!(unix) && error.raw_os_error() == Some(EIO) => {
-            "; check the disk before you start the node again"
-        }
+        _ => remedy_for(error),
+    }
+}
+
+/// Returns the end of a message about `error` on any file or socket, which is empty if no remedy is known.
+pub fn remedy_for(error: &io::Error) -> &'static str {
+    const EIO: i32 = 5;
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    match error.raw_os_error().filter(|_| cfg!(unix)) {
+        Some(EIO) => "; check the disk before you try again",
+        Some(ENFILE | EMFILE) => "; raise the limit on open files",
         _ => "",
+    }
+}
+
+/// Returns a function that describes the failure to `attempt` something on `path` while a journal is opened.
+#[cfg(feature = "journal")]
+pub(super) fn cannot(attempt: &str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
+    move |error| OpenError::Failed {
+        because: format!("cannot {attempt} {}: {error}{}", path.display(), of(&error)),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use cluster::call::TimerThread;
 use cluster::net::Remote;
 use cluster::{NoAnswer, NodeId, Port, ReplyTo, Sink, TooLong};
 use platform::sync::lock;
@@ -50,6 +51,10 @@ impl Port<ServiceNode> for ServicePort {
 
     fn is_refused(&self, node: NodeId) -> bool {
         self.remote.is_refused(node) || lock(&self.outdated).contains(&node)
+    }
+
+    fn timer(&self) -> Arc<TimerThread> {
+        self.remote.timer()
     }
 }
 

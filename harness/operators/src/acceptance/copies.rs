@@ -60,9 +60,7 @@ fn cut_off(site: &Site, host: HostId) {
 
 /// Starts the node on `host` without the service manager, and waits for at most `seconds`.
 fn run(site: &Site, host: HostId, seconds: u32) -> Process {
-    let line = site.host(host, |it| it.line.clone());
-    site.typed(host, format_args!("timeout -s KILL {seconds} {} run {line}", site.program));
-    let process = site.spawn_node(&site.machine(host), &line);
+    let process = site.start_once(host, &site.host(host, |it| it.line.clone()));
     process.wait(seconds * SECOND);
     process
 }

@@ -92,8 +92,7 @@ pub(super) fn check_damage(tester: &mut Tester) -> Outcome {
     site.note(format_args!("# fault: {path} on db-{host} is deleted"));
     site.machine(host).put(&path, None);
     let (start, line) = (site.world.elapsed(), site.host(host, |it| it.line.clone()));
-    site.typed(host, format_args!("{} run {line}", site.program));
-    let process = site.spawn_node(&site.machine(host), &line);
+    let process = site.start_once(host, &line);
     let exit = process.wait(5 * SECOND);
     process.kill();
     match is_whole {

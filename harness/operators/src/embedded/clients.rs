@@ -130,7 +130,7 @@ pub(super) async fn follow<S: AnyList>(history: Arc<History>, client: Client<S>)
 /// Saves a durable machine as [`BACKUP`], and checks that the file has all numbers.
 pub(super) fn back_up<S: AnyList>(history: &History, client: &Client<S>) -> anyhow::Result<()> {
     let (floor, path, mut state) = (history.length(0), Path::new(BACKUP), Vec::new());
-    if fs::exists(path) {
+    if fs::exists(path)? {
         fs::remove_file(path)?;
     }
     fs::create_atomically(path, "backup", |file| client.backup(file))?;

@@ -28,9 +28,10 @@ pub(super) fn run(supervisor: &Supervisor, rng: &mut Rng) -> Result<(), Failure>
         let restore = supervisor.spawn("the restore", restore);
         let most = 16 << rng.below(4);
         let count = Some(rng.below(most) as u32);
-        match rng.below(3) {
+        match rng.below(4) {
             0 => restore.kill_after_writes(count),
             1 => machine.limit_disk(count),
+            2 => supervisor.hamper(&restore, rng),
             _ => machine.fail_sync_after(count),
         }
         let has_succeeded = supervisor.wait(&restore)? == Exit::Code(0);
@@ -65,7 +66,7 @@ fn restore_damaged(settings: Settings, _: &Arc<History>) -> anyhow::Result<()> {
     }
     File::open(copy, Mode::Truncate)?.write_at(0, &bytes)?;
     ensure!(restore_from(copy, settings).is_err(), "the damage at byte {offset} is not detected");
-    ensure!(!fs::exists(Path::new(DATA)), "the restore of a damaged backup leaves directories");
+    ensure!(!fs::exists(Path::new(DATA))?, "the restore of a damaged backup leaves directories");
     Ok(())
 }
 

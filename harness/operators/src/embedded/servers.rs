@@ -1,5 +1,6 @@
 //! One life of an application whose nodes are servers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ pub(super) fn start<C: Serve>(
     let listed =
         if settings.kind == Kind::RestoredServers { settings.nodes as u32 } else { id.get() };
     let seed = match id.get() {
-        1 => has_lost_disk(id).then_some(2),
+        1 => has_lost_disk(id)?.then_some(2),
         _ => Some(1),
     };
     config.serve(Arguments { id, listed, seed }).with_context(|| format!("cannot start {id}"))
@@ -57,9 +58,9 @@ pub(super) fn lose_disk(id: NodeId, rng: &mut Rng) -> std::io::Result<()> {
     fs::sync_dir(fs::parent(&path))
 }
 
-fn has_lost_disk(id: NodeId) -> bool {
-    let mut names = fs::list(DATA.as_ref()).into_iter().flatten();
-    names.any(|(name, _)| name.to_string_lossy().starts_with(&format!("{}.", id.get())))
+fn has_lost_disk(id: NodeId) -> std::io::Result<bool> {
+    let mut names = fs::if_present(fs::list(DATA.as_ref()))?.into_iter().flatten();
+    Ok(names.any(|(name, _)| name.to_string_lossy().starts_with(&format!("{}.", id.get()))))
 }
 
 fn operate(
@@ -71,9 +72,9 @@ fn operate(
     let (mut rng, count) = (Rng::from_seed(platform::random()), settings.nodes);
     let start = |id| start(config, settings, id);
     // A node without data starts last, because its start waits for a majority of the others.
-    let mut ids = Vec::from_iter(settings.ids());
-    ids.sort_by_key(|&id| !fs::exists(&directory(id).join("journal")));
-    let mut nodes = ids.into_iter().map(start).collect::<Result<Vec<_>, _>>()?;
+    let is_empty = |id| fs::exists(&directory(id).join("journal")).map(|it| (!it, id));
+    let ids = settings.ids().map(is_empty).collect::<Result<BTreeSet<_>, _>>()?;
+    let mut nodes = ids.into_iter().map(|it| start(it.1)).collect::<Result<Vec<_>, _>>()?;
     for _ in 0..4 {
         for _ in 0..rng.below(16) {
             calls.extend(clients::start_some(history, &nodes[rng.index(count)].handles, &mut rng));

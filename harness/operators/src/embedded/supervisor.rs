@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster::Rng;
-use machines::{Exit, Machine, Process};
+use machines::{Exit, Machine, Process, Trouble};
 
 use super::history::History;
 use super::settings::Settings;
@@ -37,6 +37,14 @@ impl Supervisor {
             let result = main(settings, &history);
             u8::from(result.inspect_err(|error| cluster::complain!("{error:#}")).is_err())
         })
+    }
+
+    /// Makes a few system calls of `process` fail. Threads do not, because that makes the threaded runtime panic by design.
+    pub(super) fn hamper(&self, process: &Process, rng: &mut Rng) {
+        let trouble = [Trouble::Descriptors, Trouble::Reads, Trouble::Writes][rng.index(3)];
+        let odds = 16 << rng.below(5);
+        self.history.note(format_args!("one in {odds} calls fails: {trouble:?}"));
+        process.begin_trouble(trouble, odds);
     }
 
     /// Waits for `process`, and fails if it hangs.

@@ -112,6 +112,9 @@ pub(crate) struct Step {
     /// Whether a script performs the procedure, without a pause before it or between its steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_hasty: bool,
+    /// Whether each start of a node follows a few starts in which system calls fail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_false_starts: bool,
     /// The source of all other choices in this step, so that they survive the removal of other steps.
     pub(crate) seed: u64,
 }
@@ -137,7 +140,8 @@ impl Step {
         let seed = rng.next();
         // A copy of a directory must age before a peer can recognise it.
         let is_hasty = seed.is_multiple_of(4) && mistake != Some(WrongDirectory);
-        Self { procedure, mistake, has_faults, situation, is_hasty, seed }
+        let has_false_starts = (seed / 4).is_multiple_of(4) && mistake != Some(RecoverNeedlessly);
+        Self { procedure, mistake, has_faults, situation, is_hasty, has_false_starts, seed }
     }
 
     /// Returns the step that follows if this one has ended without its mistake.
@@ -153,12 +157,19 @@ impl Step {
 
     /// Returns `true` if all members can reach each other, unless the operator stops them.
     pub(super) fn is_undisturbed(&self) -> bool {
-        !self.has_faults && !self.situation.is_some_and(Situation::is_degraded)
+        !self.has_faults
+            && !self.has_false_starts
+            && !self.situation.is_some_and(Situation::is_degraded)
     }
 
     pub(super) fn suits_single_copy(&self) -> bool {
         let adds = [Procedure::Add, Procedure::Swap, Procedure::Relist].contains(&self.procedure);
-        keeps_disks(self.procedure, self.mistake) && !(adds && self.has_faults)
+        self.keeps_disks() && !(adds && (self.has_faults || self.has_false_starts))
+    }
+
+    /// Returns `true` if every member still has its data after this step.
+    pub(crate) fn keeps_disks(&self) -> bool {
+        keeps_disks(self.procedure, self.mistake) && self.situation != Some(Situation::Unrenewed)
     }
 }
 

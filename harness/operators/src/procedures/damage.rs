@@ -29,9 +29,17 @@ pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
             .into_iter()
             .for_each(|it| collect(DATA.to_owned(), it, &mut files));
         let (path, bytes) = files.swap_remove(operator.rng.index(files.len()));
-        let (what, damaged) = damage(bytes, is_log(&path), &mut operator.rng);
+        let what = if operator.rng.below(4) == 0 {
+            let at = operator.rng.index(bytes.len());
+            site.machine(host).spoil(&path, at);
+            site.host(host, |it| it.has_bad_sector = true);
+            format!("has a bad sector at byte {at}")
+        } else {
+            let (what, damaged) = damage(bytes, is_log(&path), &mut operator.rng);
+            site.machine(host).put(&path, damaged.map(Tree::File).as_ref());
+            what
+        };
         site.note(format_args!("# fault: {path} on db-{host} {what}"));
-        site.machine(host).put(&path, damaged.map(Tree::File).as_ref());
     }
     operator.has_erred = true;
     for &host in [host].iter().chain(stopped) {

@@ -217,10 +217,10 @@ fn list_foreign(operator: &mut Operator) {
         site.typed(host, format_args!("{} run {line} &", site.program));
         site.spawn_node(&site.machine(host), &line)
     };
-    let alone = start(listing(id, [(id, address.clone())]));
+    let (begun, alone) = (site.world.elapsed(), start(listing(id, [(id, address.clone())])));
     if alone.wait(5 * SECOND).is_some() {
         // The replication factor of `quorum` requires further nodes.
-        if site.program != Program::Quorum {
+        if site.program != Program::Quorum && !site.world.had_trouble_since(begun) {
             site.ledger().fail("a single node does not start", alone.output());
         }
     } else if operator.coin() {

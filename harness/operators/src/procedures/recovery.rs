@@ -178,8 +178,7 @@ fn join_with_old_directory(site: &Site, (id, host): (Id, HostId)) {
     site.note(format_args!("# mistake: the directory on db-{host} is not emptied"));
     let (machine, line) = (site.machine(host), site.joining_line(id, host));
     machine.power_on();
-    site.typed(host, format_args!("{} run {line} &", site.program));
-    let node = site.spawn_node(&machine, &line);
+    let node = site.start_once(host, &line);
     if node.wait(2 * ALERT).is_none() {
         site.ledger().fail("a lost node joins with its data", format!("n{id} on db-{host}"));
     }

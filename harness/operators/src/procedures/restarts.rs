@@ -209,7 +209,10 @@ fn verify(operator: &mut Operator, file: &Tree) {
     }
     for (copy, is_intact) in [(&Tree::File(bytes), false), (file, true)] {
         site.machine(host).put(BACKUP, Some(copy));
-        if let Exit::Code(code) = site.run(host, &format!("verify {BACKUP}")).exit {
+        let start = site.world.elapsed();
+        if let Exit::Code(code) = site.run(host, &format!("verify {BACKUP}")).exit
+            && (code == 0 || !site.world.had_trouble_since(start))
+        {
             site.ledger().compare("the success of `verify`", code == 0, is_intact);
         }
     }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cluster::store::{WatchedFile, restrict_to_owner};
+use cluster::store::{WatchedFile, remedy_for, restrict_to_owner};
 use fjall::{AbstractTree, Keyspace};
 use platform::fs::{parent, sync_dir};
 use xxhash_rust::xxh3::xxh3_128;
@@ -40,14 +40,14 @@ pub(super) fn prepare(path: &Path) -> io::Result<()> {
 }
 
 fn check_and_repair(path: &Path) -> io::Result<()> {
-    if let Ok(note) = fs::read_to_string(path.join(DAMAGE_NOTE)) {
+    if let Some(note) = platform::fs::if_present(fs::read_to_string(path.join(DAMAGE_NOTE)))? {
         return Err(damaged(format!("{note}, as recorded in its file `{DAMAGE_NOTE}`")));
     }
     read_required(&path.join("version"))?;
     check_manifest(&path.join(TREES).join("0"))?;
     for tree in fs::read_dir(path.join(TREES))? {
         let tree = tree?.path();
-        if tree.is_dir() {
+        if platform::fs::is_dir(&tree)? {
             check_manifest(&tree)?;
         }
     }
@@ -75,7 +75,10 @@ fn check_manifest(tree: &Path) -> io::Result<()> {
 fn read_required(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => damaged(format!("{} is missing", path.display())),
-        kind => io::Error::new(kind, format!("cannot read {}: {error}", path.display())),
+        kind => io::Error::new(
+            kind,
+            format!("cannot read {}: {error}{}", path.display(), remedy_for(&error)),
+        ),
     })
 }
 

@@ -44,13 +44,13 @@ pub(super) fn damaged(problem: impl Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, problem.to_string())
 }
 
-/// Returns the suffix for the message of `error`, which is empty unless the disk is full.
-pub(super) fn advice_on_space(error: &io::Error) -> &'static str {
+/// Returns the suffix for the message of `error`, which is empty if no remedy is known.
+pub(super) fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free some space and start the node again"
         }
-        _ => "",
+        _ => cluster::store::remedy_for(error),
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
 use super::directory::{self, Watch};
-use super::error::{advice_on_space, cause, damaged};
+use super::error::{advice, cause, damaged};
 use super::journal;
 use crate::storage::long_keys::{stored_key, stored_row};
 
@@ -64,7 +64,7 @@ impl Progress {
                     directory::note_damage(&self.path, error);
                     "; at its next start the node rebuilds the table if other nodes have copies"
                 }
-                _ => advice_on_space(error),
+                _ => advice(error),
             };
             format!("the table in {} failed: {error}{advice}", self.path.display())
         })

@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use calls::TimerThread;
+
 use super::channel::OTHER_CLUSTER;
 use super::channel_table::{ChannelTable, ClientHandler};
 use super::roster_client::RosterClient;
@@ -35,7 +37,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A client's connections to the nodes of a cluster.
 ///
 /// There is a connection per node, which is re-established whenever it is lost, and a single thread serves all
-/// connections. Any number of threads can submit any number of concurrent requests.
+/// connections. A second thread runs the timers of all calls. Any number of threads can submit concurrent requests.
 ///
 /// - The client learns the [roster](crate::net#the-roster) from the nodes, and follows its changes.
 /// - If the addresses lead to several clusters with the same name, the client uses only the one with the most nodes
@@ -56,6 +58,7 @@ pub struct Remote<N: NetNode> {
     /// The addresses without ids that the client was given.
     seeds: Vec<Address>,
     net: Arc<NetContext>,
+    timer: Arc<TimerThread>,
     _reactor: Reactor,
 }
 
@@ -132,10 +135,11 @@ impl<N: NetNode> Remote<N> {
             PreparedLoop::new().map_err(StartError::system("cannot wait for sockets"))?;
         let disk = local.as_ref().and_then(|local| local.disk.clone());
         let table = ChannelTable::new((roster, members), here, disk, &net, prepared.waker());
-        let reactor =
-            prepared.start("net client", Box::new(ClientHandler::new(Arc::clone(&table))));
-        let _reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
-        Ok(Arc::new(Self { table, local, nearest, seeds, net, _reactor }))
+        let failed = || StartError::system("cannot start a thread");
+        let timer = Arc::new(TimerThread::try_start().map_err(failed())?);
+        let handler = Box::new(ClientHandler::new(Arc::clone(&table)));
+        let _reactor = prepared.start("net client", handler).map_err(failed())?;
+        Ok(Arc::new(Self { table, local, nearest, seeds, net, timer, _reactor }))
     }
 
     /// Returns the known nodes with their addresses, in ascending order. A new client blocks for at most `patience` until
@@ -401,6 +405,10 @@ impl<N: NetNode> Port<N> for Remote<N> {
 
     fn is_refused(&self, node: NodeId) -> bool {
         self.table.latest().get(node).is_some_and(|channel| channel.is_refused())
+    }
+
+    fn timer(&self) -> Arc<TimerThread> {
+        Arc::clone(&self.timer)
     }
 }
 

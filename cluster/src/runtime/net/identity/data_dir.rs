@@ -154,7 +154,7 @@ impl DataDir {
 
 /// Checks that `directory` is not itself a journal, which would refuse to open with a server's files in it.
 pub(crate) fn check_not_journal(directory: &Path) -> Result<(), DataDirError> {
-    if !Wal::is_begun(directory) {
+    if !is_log(directory)? {
         return Ok(());
     }
     let (path, found) = (directory.to_owned(), "a node's journal".to_owned());
@@ -173,9 +173,10 @@ pub(crate) fn check_not_nested(
     // The path may leave a directory again, as in `../n1`.
     let is_plain = directory.components().all(|it| it != Component::ParentDir);
     let outer = directory.ancestors().skip(1).find(is_own);
-    let Some(outer) = outer.filter(|_| is_plain && !fs::exists(&directory.join(FILE))) else {
+    let Some(outer) = outer.filter(|_| is_plain) else { return Ok(()) };
+    if has(directory, FILE)? {
         return Ok(());
-    };
+    }
     Err(DataDirError::Foreign {
         path: directory.to_owned(),
         found: format!("the data directory of {node}"),
@@ -201,7 +202,7 @@ pub(crate) fn check_pattern(directory: &Path, pattern: &str) -> Result<(), DataD
 /// Fails if a server is running in `directory`.
 #[cfg(feature = "cli")]
 pub(crate) fn check_unused(directory: &Path) -> Result<(), DataDirError> {
-    fs::exists(&directory.join(LOCK)).then(|| DataDir::enter(directory)).transpose().map(drop)
+    has(directory, LOCK)?.then(|| DataDir::enter(directory)).transpose().map(drop)
 }
 
 /// Returns the node that owns `directory`, or `None` if no server has started there and no restore has named a node.
@@ -304,6 +305,17 @@ pub(crate) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), Da
     fs::sync_dir(directory).map_err(failed("sync", directory))
 }
 
+/// Returns `true` if `directory` has an entry called `name`.
+pub(crate) fn has(directory: &Path, name: &str) -> Result<bool, DataDirError> {
+    let path = directory.join(name);
+    fs::exists(&path).map_err(failed("check", &path))
+}
+
+/// Returns `true` if `directory` contains the segments of a log.
+pub(crate) fn is_log(directory: &Path) -> Result<bool, DataDirError> {
+    Wal::exists(directory).map_err(failed("read", directory))
+}
+
 /// Creates the empty file `name` in `directory` durably.
 pub(crate) fn create_marker(directory: &Path, name: &str) -> Result<(), DataDirError> {
     let path = directory.join(name);
@@ -324,15 +336,7 @@ pub(crate) fn remove(directory: &Path, name: &str) -> Result<(), DataDirError> {
 /// Reads the file `name` in `directory`, which may have at most `max` bytes. Returns `None` if it does not exist.
 pub(crate) fn read(directory: &Path, name: &str, max: u64) -> Result<Option<String>, DataDirError> {
     let path = directory.join(name);
-    match fs::read_to_string(&path, max) {
-        Ok(text) => Ok(Some(text)),
-        Err(error)
-            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-        {
-            Ok(None)
-        }
-        Err(error) => Err(failed("read", &path)(error)),
-    }
+    fs::if_present(fs::read_to_string(&path, max)).map_err(failed("read", &path))
 }
 
 /// Like [`read`], but also parses the file.

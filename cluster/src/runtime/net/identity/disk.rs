@@ -79,8 +79,7 @@ impl Disk {
             let expected = format!("the node's latest data: {REMEDY}");
             return Err(DataDirError::Foreign { path: directory.to_owned(), found, expected });
         }
-        let undecided =
-            Origin::Undecided { is_joining: platform::fs::exists(&directory.join(JOINING_FILE)) };
+        let undecided = Origin::Undecided { is_joining: data_dir::has(directory, JOINING_FILE)? };
         restrict_to_owner(&directory.join(ORIGIN_FILE));
         let origin = match stored_origin(directory)? {
             Some(origin) if origin.has_lineage() => origin,
@@ -109,7 +108,7 @@ impl Disk {
             skips: Mutex::new(Skips::read(directory)?),
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
-            has_stored_voters: platform::fs::exists(&directory.join(RECONFIGURED_FILE)).into(),
+            has_stored_voters: data_dir::has(directory, RECONFIGURED_FILE)?.into(),
             lacks_marker: AtomicBool::new(false),
         })
     }

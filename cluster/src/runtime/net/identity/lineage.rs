@@ -83,20 +83,20 @@ impl Lineage {
         records: impl IntoIterator<Item = R>,
     ) -> Result<(), DataDirError> {
         // The lock file would stay behind in a directory that has another purpose.
-        if fs::is_dir(directory)
-            && !fs::exists(&directory.join(NODE_LOCK))
-            && !is_unfinished(directory)
+        if fs::is_dir(directory).map_err(failed("check", directory))?
+            && !data_dir::has(directory, NODE_LOCK)?
+            && !data_dir::has(directory, UNFINISHED)?
         {
             check_empty(directory).map_err(failed("restore into", directory))?;
         }
         let data_dir = DataDir::enter(directory)?;
         let journal = directory.join("journal");
-        if !is_unfinished(directory) {
+        if !data_dir::has(directory, UNFINISHED)? {
             check_empty(directory).map_err(failed("restore into", directory))?;
             if !Planted::ambient().is(Bug::RestoresUnmarked) {
                 data_dir::create_marker(directory, UNFINISHED)?;
             }
-        } else if fs::exists(&journal) {
+        } else if data_dir::has(directory, "journal")? {
             fs::remove_dir_all(&journal).map_err(failed("remove", &journal))?;
         }
         // The lineage comes first, so that an earlier release cannot bring the records to the old cluster.
@@ -115,13 +115,9 @@ impl Lineage {
     }
 }
 
-fn is_unfinished(directory: &Path) -> bool {
-    fs::exists(&directory.join(UNFINISHED))
-}
-
 /// Checks that no restore into `directory` has failed halfway.
 pub(crate) fn check_finished(directory: &Path) -> Result<(), DataDirError> {
-    if !is_unfinished(directory) {
+    if !data_dir::has(directory, UNFINISHED)? {
         return Ok(());
     }
     let (found, expected) =

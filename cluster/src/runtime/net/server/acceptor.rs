@@ -54,6 +54,7 @@ pub(crate) struct Acceptor {
     listener: Option<Listener>,
     /// The time of the next `accept`, if connections may be pending.
     accept_at: Option<Instant>,
+    warnings: logging::Recent,
     inbound: FxHashMap<Token, Inbound>,
     next_token: usize,
     /// The deadlines of handshaking and closing connections, oldest first. May contain stale entries.
@@ -85,6 +86,7 @@ impl Acceptor {
             context,
             listener: Some(listener),
             accept_at: None,
+            warnings: logging::Recent::default(),
             inbound: FxHashMap::default(),
             next_token: LISTENER.0 + 1,
             handshakes: VecDeque::new(),
@@ -207,7 +209,7 @@ impl Acceptor {
                     // pending. Never evict the newest handshake, which may have just started.
                     _ if self.handshakes_count > 1 && self.make_room() => {}
                     _ => {
-                        logging::cannot_accept(&error);
+                        logging::cannot_accept(&error, &mut self.warnings);
                         return Some(cx.now + ACCEPT_RETRY);
                     }
                 },
@@ -228,7 +230,7 @@ impl Acceptor {
         let token = Token(self.next_token);
         self.next_token += 1;
         if let Err(error) = cx.poller.register(&mut stream, token) {
-            return logging::cannot_accept(&error);
+            return logging::cannot_accept(&error, &mut self.warnings);
         }
         let (budget, body_max) = (&self.context.net.budget, limits.frame_max);
         let until = cx.now + limits.greeting_timeout;

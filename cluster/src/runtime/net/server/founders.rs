@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::net::address::Address;
 use crate::net::client::roster_client::RosterClient;
 use crate::net::error::StartError;
-use crate::net::identity::data_dir;
+use crate::net::identity::data_dir::{self, DataDirError};
 use crate::net::logging;
 use crate::net::roster::change::RosterError;
 use crate::net::transport::context::NetContext;
@@ -26,8 +26,8 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Returns `true` if the node in `directory` must not found a cluster.
-pub(crate) fn is_late(directory: &Path) -> bool {
-    platform::fs::exists(&directory.join(FILE))
+pub(crate) fn is_late(directory: &Path) -> Result<bool, DataDirError> {
+    data_dir::has(directory, FILE)
 }
 
 /// Asks `others`, and records if the node [is late](is_late). `net` is the context of a client.

@@ -32,7 +32,7 @@ impl Founding {
         is_alone: bool,
         is_empty: bool,
     ) -> Result<Option<Self>, DataDirError> {
-        let was_interrupted = platform::fs::exists(&directory.join(FILE));
+        let was_interrupted = data_dir::has(directory, FILE)?;
         if was_interrupted && !is_alone {
             data_dir::remove(directory, FILE)?;
         }

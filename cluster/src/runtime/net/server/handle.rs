@@ -106,12 +106,13 @@ impl<N: NetNode> Server<N> {
     /// succeeded in that directory, so a restart does not bring back a node that was removed.
     ///
     /// # Errors
-    /// Returns [`StartError::System`] if the thread cannot be started.
+    /// Returns [`StartError::System`] if the thread cannot be started, and [`StartError::Directory`] if the directory
+    /// cannot be read.
     pub fn complete_join<T, E: fmt::Display>(
         &self,
         add: impl FnMut() -> Result<T, E> + Send + 'static,
     ) -> Result<(), StartError> {
-        self.running.state.promotion.start(add).map_err(StartError::system("cannot start a thread"))
+        self.running.state.promotion.start(add)
     }
 
     /// Sends `request` to this server's node and blocks for at most `patience` for the response.

@@ -1,12 +1,13 @@
 //! The last step of a join, in which the protocol makes the node a full member.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{fmt, io};
 
 use crate::NodeId;
+use crate::net::error::StartError;
 use crate::net::identity::data_dir::{self, DataDirError, JOINING_FILE};
 use crate::net::logging;
 use crate::runtime::spawn_thread;
@@ -54,10 +55,11 @@ impl Promotion {
     pub(crate) fn start<T, E: fmt::Display>(
         self: &Arc<Self>,
         mut add: impl FnMut() -> Result<T, E> + Send + 'static,
-    ) -> io::Result<()> {
-        let Some(marker) = self.marker.clone().filter(|it| platform::fs::exists(it)) else {
+    ) -> Result<(), StartError> {
+        let Some(marker) = self.marker.clone() else { return Ok(()) };
+        if !platform::fs::exists(&marker).map_err(data_dir::failed("check", &marker))? {
             return Ok(());
-        };
+        }
         self.is_pending.store(true, Ordering::Relaxed);
         let this = Arc::clone(self);
         let run = move || {
@@ -69,7 +71,9 @@ impl Promotion {
                 platform::thread::sleep(RETRY_MAX.min(RETRY * attempt));
             }
         };
-        spawn_thread("join", Box::new(run)).map(drop)
+        spawn_thread("join", Box::new(run))
+            .map(drop)
+            .map_err(StartError::system("cannot start a thread"))
     }
 
     /// Ends the thread after its current attempt. The next start tries again.

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use platform::net::Listener;
-use wal::Wal;
 
 use super::founders;
 use super::founding::Founding;
@@ -124,7 +123,7 @@ impl Setup {
 
     /// Returns `true` if the journal has records of a cluster.
     fn has_data(&self) -> Result<bool, DataDirError> {
-        Ok(self.journal.as_deref().is_some_and(Wal::is_begun) && !self.is_undecided()?)
+        Ok(self.has_log()? == Some(true) && !self.is_undecided()?)
     }
 
     /// Returns `true` if the node must learn the founding members from the cluster.
@@ -280,19 +279,24 @@ impl Setup {
                 &others,
                 &self.net(protocol.pattern(), Initiator::Client),
             )?;
-            if ids.count() == 1 && !founders::is_late(directory) {
+            if ids.count() == 1 && !founders::is_late(directory)? {
                 // The node will elect itself, so it must not pass for a replacement if an earlier cluster appears.
                 disk.decide(|it| {
                     (it == Origin::Undecided { is_joining: false }).then_some(Origin::Unnamed)
                 })?;
             }
         }
-        Ok(founders::is_late(directory))
+        Ok(founders::is_late(directory)?)
+    }
+
+    /// Returns whether the journal exists, or `None` if the node uses another store.
+    fn has_log(&self) -> Result<Option<bool>, DataDirError> {
+        self.journal.as_deref().map(data_dir::is_log).transpose()
     }
 
     /// Checks that a node whose peers were all forgotten has its journal. It would otherwise found that cluster again, without data.
     fn check_has_journal(&self) -> Result<(), DataDirError> {
-        let is_missing = self.journal.as_deref().is_some_and(|it| !Wal::is_begun(it));
+        let is_missing = self.has_log()? == Some(false);
         let Some(path) = self.directory.clone().filter(|_| is_missing) else { return Ok(()) };
         let found = "the last member of its cluster, but has no journal".to_owned();
         let expected =
@@ -378,8 +382,7 @@ impl Claim {
             }
         }
         let (incarnation, has_lived) = data_dir.next_incarnation(owner)?;
-        let is_empty =
-            setup.journal.as_deref().map_or(!has_lived, |journal| !Wal::is_begun(journal));
+        let is_empty = !setup.has_log()?.unwrap_or(has_lived);
         if has_lived && is_empty {
             logging::forgot(here, path);
         }
@@ -394,11 +397,14 @@ impl Claim {
 
 /// Adds the remedy to the error of a failed bind.
 pub(crate) fn advise(error: io::Error) -> io::Error {
-    let remedy = match error.kind() {
-        io::ErrorKind::AddrNotAvailable => "check the id and its address",
-        io::ErrorKind::AddrInUse => "stop the process that uses it",
-        _ => return error,
-    };
+    match error.kind() {
+        io::ErrorKind::AddrNotAvailable => with_remedy(&error, "check the id and its address"),
+        io::ErrorKind::AddrInUse => with_remedy(&error, "stop the process that uses it"),
+        _ => error,
+    }
+}
+
+fn with_remedy(error: &io::Error, remedy: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{error}: {remedy}, or listen on another address"))
 }
 
@@ -411,7 +417,10 @@ impl Listen {
         let listener = match self {
             Self::At(address) => {
                 let failed = || StartError::system(format!("cannot listen on {address}"));
-                let found = address.look_up(resolve).map_err(failed())?;
+                let found = address
+                    .look_up(resolve)
+                    .map_err(|it| with_remedy(&it, "check the name"))
+                    .map_err(failed())?;
                 found.iter().try_for_each(|address| check_secrecy(*address, may_be_public))?;
                 Listener::bind(&found).map_err(advise).map_err(failed())?
             }

@@ -15,6 +15,7 @@ use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig}
 use super::{TlsError, pem};
 use crate::runtime::lock;
 use crate::runtime::net::logging;
+use crate::runtime::store::remedy_for;
 
 /// The maximum file size, in bytes.
 const FILE_MAX: usize = 1 << 20;
@@ -46,6 +47,7 @@ struct Current {
     loaded: Loaded,
     /// The error from the last reload, if that reload failed.
     failure: Option<String>,
+    warnings: logging::Recent,
 }
 
 /// The credentials for new connections.
@@ -79,7 +81,12 @@ impl Credentials {
         let contents = read_all(&files)?;
         let loaded = load(&files, &contents, is_mutual)?;
         warn_of_expiry(&files[1].path, loaded.expiry);
-        let current = Mutex::new(Current { contents, loaded, failure: None });
+        let current = Mutex::new(Current {
+            contents,
+            loaded,
+            failure: None,
+            warnings: logging::Recent::default(),
+        });
         Ok(Self { files, is_mutual, hosts: Mutex::default(), current })
     }
 
@@ -127,7 +134,10 @@ impl Credentials {
         });
         let failure = reloaded.err().map(|error| error.to_string());
         if failure != current.failure {
-            failure.iter().for_each(|failure| logging::stale(failure));
+            failure
+                .iter()
+                .filter(|it| current.warnings.admit(it))
+                .for_each(|it| logging::stale(it));
             current.failure.clone_from(&failure);
         }
         (current.loaded.clone(), failure)
@@ -168,7 +178,7 @@ impl Credentials {
 
 impl File {
     fn open(path: PathBuf) -> Result<Self, TlsError> {
-        let is_regular = fs::metadata(&path).is_ok_and(|it| it.len.is_some());
+        let is_regular = fs::metadata(&path).map_err(|it| unreadable(&path, &it))?.len.is_some();
         let read_once = if is_regular { None } else { Some(read(&path)?) };
         Ok(Self { path, read_once })
     }
@@ -178,7 +188,11 @@ impl File {
             return Ok(contents.clone());
         }
         // Opening a named pipe would block.
-        match fs::metadata(&self.path).map_err(|error| problem(&self.path, error))?.len.is_some() {
+        match fs::metadata(&self.path)
+            .map_err(|error| unreadable(&self.path, &error))?
+            .len
+            .is_some()
+        {
             true => read(&self.path),
             false => Err(problem(&self.path, "it is no longer a regular file")),
         }
@@ -188,7 +202,10 @@ impl File {
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
     let read = |file: fs::File| file.take(FILE_MAX as u64 + 1).read_to_end(&mut bytes);
-    match fs::File::open(path, Mode::Read).and_then(read).map_err(|error| problem(path, error))? {
+    match fs::File::open(path, Mode::Read)
+        .and_then(read)
+        .map_err(|error| unreadable(path, &error))?
+    {
         0..=FILE_MAX => Ok(bytes),
         _ => Err(problem(path, "it is larger than 1 MiB")),
     }
@@ -269,6 +286,10 @@ fn warn_of_expiry(certificate: &Path, expiry: Option<u64>) {
     if let Some(left) = left.filter(|left| *left < NOTICE) {
         logging::expiring(certificate, left / DAY);
     }
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> TlsError {
+    problem(path, format!("{error}{}", remedy_for(error)))
 }
 
 fn problem(path: &Path, problem: impl ToString) -> TlsError {
