@@ -21,10 +21,12 @@ mod locks;
 mod map;
 mod members;
 mod redis;
+mod safeguards;
 mod settings;
 mod steady;
 mod store;
 mod strangers;
+mod tables;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +45,8 @@ use crate::telemetry::Metrics;
 
 /// The number of tests that a run draws.
 const DRAWN: usize = 5;
+/// The number of safeguards that a run draws.
+const SAFEGUARDS: usize = 2;
 /// The time within which a healthy cluster must complete its background work. With the small limits of a simulation,
 /// `quorum` may compare only eight keys per second.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,6 +64,8 @@ fn tests(site: &Site) -> Vec<Test> {
         [Program::Raft, Program::Dlock, Program::Quorum].map(|it| usize::from(site.program == it));
     let [has_redis, has_tls] = [site.options.contains("--redis"), site.has_tls].map(usize::from);
     let has_candidates = usize::from(site.options.contains("--candidates"));
+    let has_tables =
+        usize::from(site.options.contains("--disk-storage") && !site.has_datacentres());
     let weighted: [(usize, Test); _] = [
         (1, ("a command misbehaves", commands::check)),
         (1, ("a stranger is handled wrongly", strangers::check)),
@@ -96,6 +102,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (is_quorum, ("a request outlasts its timeout", store::check_timeouts)),
         (is_quorum, ("a node serves with its own settings", settings::check_straggler)),
         (is_quorum, ("concurrent writes misbehave", contention::check)),
+        (3 * has_tables, ("lost storage is handled wrongly", tables::check)),
         (3 * has_redis, ("the Redis port misbehaves", redis::check)),
         (3 * has_redis, ("a Redis command fails without a fault", redis::check_random)),
         (3 * has_tls, ("a certificate is handled wrongly", certificates::check)),
@@ -113,7 +120,9 @@ fn is_regular(site: &Site) -> bool {
 }
 
 /// Runs a few random tests. The cluster must be at rest before and after them.
-pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng) -> Result<(), Failure> {
+///
+/// A run with a planted bug tests no safeguards, because it must show that the random operator finds the bug.
+pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng, has_bug: bool) -> Result<(), Failure> {
     // Most tests stop a node, which a store with W = 1 needs for each read.
     if !is_regular(site) || site.rarity == Some(Rarity::SingleCopy) {
         return Ok(());
@@ -122,8 +131,11 @@ pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng) -> Result<(), Failure> {
     let mut drawn = tests(site);
     rng.shuffle(&mut drawn);
     drawn.truncate(DRAWN);
+    let mut safeguards = safeguards::tests(site);
+    rng.clone().fork(1).shuffle(&mut safeguards);
+    safeguards.truncate(if has_bug { 0 } else { SAFEGUARDS });
     let mut tester = Tester { site: Arc::clone(site), rng };
-    [IDLE].into_iter().chain(drawn).chain([IDLE]).try_for_each(|(rule, test)| {
+    [IDLE].into_iter().chain(drawn).chain([IDLE]).chain(safeguards).try_for_each(|(rule, test)| {
         test(&mut tester).map_err(|error| Failure::new(rule, format!("{error:#}")))
     })
 }

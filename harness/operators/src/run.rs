@@ -116,7 +116,7 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     }
     clients.stop();
     clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))?;
-    acceptance::perform(site, Rng::from_seed(plan.seed).fork(ACCEPTANCE_STREAM))
+    acceptance::perform(site, Rng::from_seed(plan.seed).fork(ACCEPTANCE_STREAM), plan.bug.is_some())
 }
 
 /// Checks that a new cluster gets its lineage promptly. Until then, clients cannot tell it from another cluster.

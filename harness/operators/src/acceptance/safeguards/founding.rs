@@ -1,0 +1,73 @@
+//! Checks that empty nodes do not found a cluster beside nodes with data.
+
+use anyhow::ensure;
+use platform::thread::sleep;
+
+use super::{Outcome, REFUSAL_TIMEOUT, Tester};
+use crate::settings::with_other_setting;
+use crate::site::{HostId, Id, SECOND};
+
+/// Starts all nodes but one in empty directories and with another setting. They must not serve, and that one must stay up.
+pub(super) fn check_empty_peers(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let (id, host) = members[0];
+    tester.stop_all(&members);
+    let intact = site.start_once(host, &site.listing_line(id));
+    sleep(SECOND);
+    for &(id, host) in &members[1..] {
+        site.empty(host);
+        let line = site.listing_line(id);
+        site.start(host, &with_other_setting(&site, &line, &mut tester.rng.clone()).0);
+    }
+    let exit = intact.wait(REFUSAL_TIMEOUT);
+    let serving = members[1..].iter().find(|it| site.is_ready(it.1));
+    intact.kill();
+    ensure!(exit.is_none(), "n{id} exits: {}", intact.output());
+    ensure!(serving.is_none(), "the empty node {serving:?} is ready");
+    Ok(())
+}
+
+/// Gives all nodes `--join` beside their lists, as `docs/kubernetes.yaml` does. Empty nodes must then not found a cluster.
+pub(super) fn check_seeds(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let start = |&(id, host): &(Id, HostId)| {
+        let seeds = format!("--join {} --advertise {}", site.contacts(0), site.address(host));
+        site.start(host, &format!("{} {seeds}", site.listing_line(id)));
+    };
+    tester.stop_all(&members);
+    members.iter().for_each(start);
+    tester.await_health()?;
+    tester.stop_all(&members);
+    members[1..].iter().for_each(|it| site.empty(it.1));
+    members.iter().for_each(start);
+    sleep(REFUSAL_TIMEOUT);
+    let serving = members[1..].iter().find(|it| site.is_ready(it.1));
+    ensure!(serving.is_none(), "the empty node {serving:?} is ready");
+    Ok(())
+}
+
+/// Empties the only node in `raft run --voters`, and starts it shortly before or after the others.
+pub(super) fn check_sole_founder(tester: &mut Tester) -> Outcome {
+    let (site, mut members) = (tester.site.clone(), tester.provide(3));
+    tester.rng.shuffle(&mut members);
+    let (id, host) = members[0];
+    site.state().founder = Some(id);
+    tester.start_listed(&members);
+    tester.expect(&format!("members voters {}", site.member_ids()), 0, &[])?;
+    tester.await_health()?;
+    tester.stop_all(&members);
+    site.empty(host);
+    let start = site.world.elapsed();
+    tester.start_listed(&members[..1]);
+    sleep(tester.rng.span(SECOND / 100..=SECOND / 2));
+    tester.start_listed(&members[1..]);
+    tester.eventually(|| tester.expect_log(host, start, "the cluster exists already", 1))?;
+    // The finding must outlast a restart at which no other node replies.
+    tester.stop_all(&members);
+    tester.start_listed(&members[..1]);
+    sleep(REFUSAL_TIMEOUT);
+    ensure!(!site.is_ready(host), "n{id} serves by itself");
+    tester.start_listed(&members[1..]);
+    tester.expect(&format!("members renew {id}"), 0, &[])?;
+    tester.await_health()
+}

@@ -1,0 +1,104 @@
+//! "More or fewer machines": the effect of a node's options on the roster.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail};
+use machines::Tree;
+use platform::thread::sleep;
+
+use super::{AGE, Outcome, Tester};
+use crate::acceptance::same;
+use crate::site::{DATA, HostId, Id, SECOND, Site};
+
+/// An id that no node has.
+const MISTYPED: Id = 30;
+
+/// Returns the roster that the node on `host` has stored. Unlike `status`, it includes nothing from other nodes.
+fn stored_roster(site: &Site, host: HostId) -> Outcome<BTreeMap<Id, String>> {
+    let Some(Tree::File(text)) = site.machine(host).copy(&format!("{DATA}/roster")) else {
+        bail!("db-{host} has stored no roster")
+    };
+    let mut roster = BTreeMap::new();
+    for line in str::from_utf8(&text)?.lines() {
+        match Vec::from_iter(line.split(' '))[..] {
+            ["node", id, _, address] => _ = roster.insert(id.parse()?, address.to_owned()),
+            ["forgotten", id, ..] => _ = roster.remove(&id.parse()?),
+            _ => {}
+        }
+    }
+    Ok(roster)
+}
+
+fn expect_right_roster(tester: &Tester, host: HostId) -> Outcome {
+    let site = &tester.site;
+    tester.eventually(|| {
+        same(
+            format_args!("the roster on db-{host}"),
+            stored_roster(site, host)?,
+            site.wanted_roster(),
+        )
+    })
+}
+
+/// Returns the arguments for `id`, with a typing error in or beside the entry of `other`.
+fn mistyped_line(tester: &mut Tester, id: Id, other: Id) -> String {
+    let mut nodes = tester.site.wanted_roster();
+    let (kind, nowhere) = (tester.rng.below(3), "10.0.0.90:7001".to_owned());
+    match kind {
+        0 => nodes.insert(other, nowhere),
+        1 => nodes.insert(MISTYPED, nowhere),
+        _ => nodes.remove(&other).and_then(|address| nodes.insert(MISTYPED, address)),
+    };
+    tester.site.line_with(id, nodes)
+}
+
+/// Adds a node through a member whose list has a typing error. The new node keeps its first roster for good.
+pub(super) fn check_join(tester: &mut Tester) -> Outcome {
+    let count = 4 + tester.rng.index(2);
+    let (site, members) = (tester.site.clone(), tester.found(count)?);
+    let (id, seed) = members[0];
+    site.stop(seed);
+    sleep(AGE);
+    // A member that does not list the leader cannot change the roster.
+    let leads = site.metric(members[1].1, "cluster_leader") == Some(1);
+    let line = mistyped_line(tester, id, members[1 + usize::from(leads)].0);
+    site.start(seed, &line);
+    sleep(AGE);
+    let (_, host) = tester.join_through(seed);
+    expect_right_roster(tester, host).with_context(|| format!("after `{line}`"))
+}
+
+/// Restarts a founder or a later member with a typing error, and then with its right list or with only `--join`.
+pub(super) fn check_correction(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let joined = tester.join_through(members[0].1);
+    tester.await_ready(joined.1)?;
+    for (id, host) in [joined, members[0], joined] {
+        let mistyped = mistyped_line(tester, id, members[1].0);
+        let [listing, joining] = [site.listing_line(id), site.joining_line(id, host)];
+        // Only a list can correct an address.
+        let has_wrong_address = !mistyped.contains(&site.address(members[1].1));
+        let corrected =
+            if has_wrong_address || tester.rng.below(2) == 0 { &listing } else { &joining };
+        for line in [&mistyped, corrected, &joining] {
+            site.start(host, line);
+            sleep(2 * SECOND);
+        }
+        expect_right_roster(tester, host)
+            .with_context(|| format!("after `{mistyped}` and `{corrected}`"))?;
+    }
+    Ok(())
+}
+
+/// Changes the port of a node that was added. It must announce the edit, so that no `members move` is needed.
+pub(super) fn check_own_address(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let (_, host) = tester.join_through(members[0].1);
+    tester.await_ready(host)?;
+    site.stop(host);
+    let (before, line) = (site.address(host), site.host(host, |it| it.line.clone()));
+    site.host(host, |it| it.port += 1);
+    site.start(host, &line.replace(&before, &site.address(host)));
+    site.members().into_values().try_for_each(|host| expect_right_roster(tester, host))?;
+    tester.await_ready(host)
+}

@@ -1,0 +1,97 @@
+//! "A lost majority"
+
+use anyhow::ensure;
+use machines::Exit;
+use platform::thread::sleep;
+
+use super::{AGE, Outcome, REFUSAL_TIMEOUT, Tester};
+use crate::clients::Connection;
+use crate::site::{HostId, Id, SECOND};
+
+/// Recovers the cluster on `survivor`, and declares all nodes except `kept` lost.
+fn recover(tester: &Tester, (id, host): (Id, HostId), kept: &[(Id, HostId)]) -> Outcome {
+    let kept = Vec::from_iter(kept.iter().map(|it| it.0.to_string())).join(",");
+    tester.run_on(host, &format!("{} --survivors {kept}", tester.inspection(id))).map(drop)
+}
+
+/// Makes the logs of the running nodes longer.
+fn write(tester: &mut Tester) -> Outcome {
+    sleep(AGE);
+    tester.apply(|site, mut rng| {
+        Connection::open(site, &site.contacts(0))?.touch(site, &format!("late-{:x}", rng.next()), 1)
+    })?;
+    sleep(AGE);
+    Ok(())
+}
+
+/// Recovers one node while some of the others run. It must serve exactly if they are no majority.
+pub(super) fn check_rivals(tester: &mut Tester) -> Outcome {
+    let count = 3 + tester.rng.index(3);
+    let members = tester.found(count)?;
+    let (survivor @ (id, host), is_rivalled) = (members[0], tester.rng.below(2) == 0);
+    let (stopped, running) = members.split_at(count - count / 2 - usize::from(is_rivalled));
+    tester.stop_all(stopped);
+    sleep(AGE);
+    recover(tester, survivor, &[survivor])?;
+    if !is_rivalled {
+        tester.start_listed(&[survivor]);
+        tester.await_ready(host)?;
+        return running.iter().try_for_each(|&(id, host)| {
+            tester.kill(host);
+            tester.expect_refusal(host, &tester.site.listing_line(id), &["declared"])
+        });
+    }
+    let line = tester.site.listing_line(id);
+    tester.expect_refusal(host, &line, &["still serving"])?;
+    running.iter().try_for_each(|it| tester.await_ready(it.1))?;
+    // The refusal must outlast the rivals, until the operator repeats the recovery.
+    tester.stop_all(running);
+    tester.expect_refusal(host, &line, &["still serving"])?;
+    recover(tester, survivor, &[survivor])?;
+    tester.start_listed(&[survivor]);
+    tester.await_ready(host)
+}
+
+/// Recovers from two survivors, on the one with the shorter log or on both. A node must name the right survivor.
+pub(super) fn check_survivors(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(5)?);
+    let survivors @ [laggard, latest] = [members[0], members[1]];
+    // The first client that connects by URL needs all nodes.
+    write(tester)?;
+    site.stop(laggard.1);
+    write(tester)?;
+    tester.stop_all(&members[1..]);
+    let recovered = &survivors[..1 + tester.rng.index(2)];
+    recovered.iter().try_for_each(|&it| recover(tester, it, &survivors))?;
+    let nodes = survivors.map(|(id, host)| site.start_once(host, &site.listing_line(id)));
+    let exit = nodes[0].wait(REFUSAL_TIMEOUT);
+    sleep(SECOND);
+    let is_ready = site.is_ready(latest.1);
+    nodes.iter().for_each(machines::Process::kill);
+    let output = nodes.map(|it| site.finish_node(&it).output).concat();
+    let advice = format!("`recover --survivors {0}` on n{0}", latest.0);
+    ensure!(output.contains(&advice), "the survivors end with {exit:?}: {output}");
+    ensure!(matches!(exit, Some(Exit::Code(1..))) || !is_ready, "a wrong recovery serves");
+    recover(tester, latest, &[latest])?;
+    tester.start_listed(&[latest]);
+    tester.await_ready(latest.1)
+}
+
+/// Recovers the cluster from a copy that the other nodes have refused as old.
+pub(super) fn check_old_copy(tester: &mut Tester) -> Outcome {
+    let members = tester.found(3)?;
+    let survivor @ (id, host) = members[0];
+    let copy = tester.copy_directory(host)?;
+    write(tester)?;
+    tester.site.stop(host);
+    tester.put_directory(host, "the copy", &copy);
+    let line = tester.site.listing_line(id);
+    tester.expect_refusal(host, &line, &["old copy"])?;
+    tester.stop_all(&members[1..]);
+    // An inspection changes nothing.
+    tester.run_on(host, &tester.inspection(id))?;
+    tester.expect_refusal(host, &line, &["an earlier time"])?;
+    recover(tester, survivor, &[survivor])?;
+    tester.start_listed(&[survivor]);
+    tester.await_ready(host)
+}
