@@ -108,7 +108,8 @@
 //! neither side sends frames of kind 10 or higher.
 //!
 //! A frame of another version is refused with an error that names both versions. Invalid data closes the connection on
-//! which it arrived and has no other effect.
+//! which it arrived and has no other effect. So does a frame that keeps arriving at less than 16 KiB in three seconds,
+//! because its length may be damaged.
 //!
 //! # Memory limits
 //! All buffered data is charged to a single [budget](Limits::memory_max): partial frames, messages not yet delivered to

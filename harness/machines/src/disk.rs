@@ -11,7 +11,7 @@ use platform::kernel::{DirEntry, Metadata, Mode};
 use crate::trouble::io_error;
 
 /// The unit that a disk writes atomically, in bytes.
-const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 const ROOT: Inode = 0;
 
 pub(crate) type Inode = usize;

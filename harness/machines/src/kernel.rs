@@ -15,7 +15,7 @@ use cluster::{Digest, Rng};
 use platform::kernel::{Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Slot, Stream};
 
 use crate::coroutines::Start;
-use crate::disk::Inode;
+use crate::disk::{Inode, SECTOR};
 use crate::scheduler::{Inner, Shared, unwind};
 use crate::state::{Exit, Opened, Pid, State, ip};
 use crate::trouble::{Trouble, io_error};
@@ -212,7 +212,11 @@ impl Kernel for Calls {
         let inode = self.inode(file)?;
         let state = &mut self.writing()?.state;
         let outcome = state.risk(self.pid, Trouble::Writes);
-        let count = if outcome.is_ok() { bytes.len() } else { state.rng.index(bytes.len() + 1) };
+        let mut count = bytes.len();
+        if outcome.is_err() {
+            let end = offset as usize + state.rng.index(count + 1);
+            count = (end / SECTOR * SECTOR).saturating_sub(offset as usize);
+        }
         state.disk(self.pid).write(inode, offset as usize, &bytes[..count]).and(outcome)
     }
 

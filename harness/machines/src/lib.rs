@@ -8,7 +8,7 @@
 //! |---|---|
 //! | processes | start, exit, `SIGTERM`, `SIGKILL`, `SIGSTOP`, and a kill after a given number of writes |
 //! | disks | A power loss keeps any subset of the unsynced sectors and directory changes. A disk can be full, stall or have bad sectors. |
-//! | network | TCP with latency, split packets, limited windows, resets, and timeouts after a partition |
+//! | network | TCP with latency, split packets, limited windows, resets, flipped bits, firewalls, and timeouts after a partition |
 //! | system calls | A call can fail because of a [`Trouble`], such as a lack of file descriptors. |
 //!
 //! ```

@@ -60,6 +60,10 @@ pub(crate) struct Network {
     powered: BTreeSet<IpAddr>,
     /// The pairs of machines that cannot communicate, in both orders.
     cuts: BTreeSet<(IpAddr, IpAddr)>,
+    /// The pairs of machines of which the first cannot connect to the second.
+    filters: BTreeSet<(IpAddr, IpAddr)>,
+    /// The port whose traffic is corrupted, and the number of transmissions among which one is.
+    pub(crate) noise: Option<(u16, u64)>,
     last_fd: Fd,
     /// The maximum number of bytes that are sent but not read, per direction.
     window: usize,
@@ -82,6 +86,8 @@ impl Network {
             pollers,
             powered,
             cuts,
+            filters: BTreeSet::new(),
+            noise: None,
             last_fd: 0,
             window,
             latency_max,
@@ -123,8 +129,14 @@ impl Network {
         self.probe_unreachable();
     }
 
+    pub(crate) fn filter(&mut self, from: IpAddr, to: IpAddr) {
+        self.filters.insert((from, to));
+    }
+
     pub(crate) fn heal(&mut self) {
         self.cuts.clear();
+        self.filters.clear();
+        self.noise = None;
     }
 
     /// Resets a random half of the connections of `machine`. The other ends notice when they send or probe.
@@ -144,7 +156,10 @@ impl Network {
 
     fn is_reachable(&self, socket: &Socket) -> bool {
         let ends = socket.local.zip(socket.remote).map(|(from, to)| (from.ip(), to.ip()));
-        ends.is_none_or(|ends| self.powered.contains(&ends.1) && !self.cuts.contains(&ends))
+        let is_filtered = |ends| socket.peer.is_none() && self.filters.contains(ends);
+        ends.as_ref().is_none_or(|ends| {
+            self.powered.contains(&ends.1) && !self.cuts.contains(ends) && !is_filtered(ends)
+        })
     }
 
     fn probe_unreachable(&mut self) {
@@ -305,6 +320,12 @@ impl Network {
         let Some(peer_fd) = socket.peer else { return self.establish(fd, socket) };
         let all = socket.unsent.len();
         let count = if self.rng.below(16) == 0 { self.rng.index(all + 1) } else { all };
+        if let Some((port, odds)) = self.noise.filter(|_| count > 0)
+            && [socket.local, socket.remote].iter().flatten().any(|it| it.port() == port)
+            && self.rng.below(odds) == 0
+        {
+            socket.unsent[self.rng.index(count)] ^= 1 << self.rng.below(8);
+        }
         let Some(peer) = self.live_peer(socket) else {
             return self.fail(socket, ErrorKind::ConnectionReset);
         };

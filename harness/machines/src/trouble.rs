@@ -16,7 +16,7 @@ pub enum Trouble {
     Names,
     /// Files, their metadata and directories cannot be read.
     Reads,
-    /// Files and directories cannot be changed. A failed write may have taken effect in part.
+    /// Files and directories cannot be changed. A failed write may have changed its first sectors.
     Writes,
 }
 

@@ -149,7 +149,17 @@ impl World {
         self.0.lock().state.network.cut(one.ip(), other.ip());
     }
 
-    /// Reverts all cuts.
+    /// Drops the attempts of `from` to connect to `to`, like a firewall. Existing connections and the other direction work.
+    pub fn filter(&self, from: &Machine, to: &Machine) {
+        self.0.lock().state.network.filter(from.ip(), to.ip());
+    }
+
+    /// Flips a bit in one in `odds` of the packets from or to `port`, unnoticed by TCP.
+    pub fn corrupt(&self, port: u16, odds: u64) {
+        self.0.lock().state.network.noise = Some((port, odds));
+    }
+
+    /// Reverts all cuts, filters and corruption.
     pub fn heal(&self) {
         self.0.lock().state.network.heal();
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::Rng;
-use machines::{Process, Trouble};
+use machines::{Machine, Process, Trouble, World};
 use platform::thread::sleep;
 
 use crate::site::{HostId, SECOND, Site};
@@ -90,8 +90,16 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
             let others =
                 running.iter().filter(|&&other| other != host && (kind == 2 || rng.below(2) == 0));
             let others = Vec::from_iter(others.copied());
-            others.iter().for_each(|&other| site.world.cut(&machine, &site.machine(other)));
-            note(&format!("cannot reach {others:?} for {span:.1?}"));
+            let (what, part): (_, fn(&World, &Machine, &Machine)) =
+                match rng.clone().fork(0).below(4) {
+                    0 => ("cannot connect to", |world, own, other| world.filter(own, other)),
+                    1 => {
+                        ("accepts no connection from", |world, own, other| world.filter(other, own))
+                    }
+                    _ => ("cannot reach", World::cut),
+                };
+            others.iter().for_each(|&other| part(&site.world, &machine, &site.machine(other)));
+            note(&format!("{what} {others:?} for {span:.1?}"));
             sleep(span);
             site.world.heal();
         }
@@ -112,6 +120,15 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
             machine.fail_sync_after(Some(rng.below(8) as u32));
             sleep(span);
             machine.fail_sync_after(None);
+        }
+        7 if rng.clone().fork(0).below(2) == 0 => {
+            let odds = 8 << rng.below(6);
+            site.note(format_args!(
+                "# fault: one in {odds} packets has a wrong bit for {span:.1?}"
+            ));
+            site.world.corrupt(site.host(host, |it| it.port), odds);
+            sleep(span);
+            site.world.heal();
         }
         7 => {
             note("loses connections");

@@ -41,7 +41,7 @@ pub enum Reason {
     Garbled = 8,
     /// The other side announced a frame that exceeds the size limit.
     TooLong = 9,
-    /// The other side did not complete the handshake in time.
+    /// The other side did not complete the handshake or a frame in time.
     Silent = 10,
     /// The limit on connected clients or on pending handshakes has been reached.
     Full = 11,

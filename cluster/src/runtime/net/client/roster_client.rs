@@ -405,7 +405,7 @@ impl ConnectorEvents for Line {
 
     fn closed(&self, at: &Destination, broken: &ConnectionError) {
         self.send(Event::Closed(match broken {
-            ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }) => {
+            ConnectionError::Refused(refused) if frame::is_undecodable(refused) => {
                 let why =
                     format!("the node at {at} runs an earlier release: upgrade every node first");
                 RosterError::Rejected(why)

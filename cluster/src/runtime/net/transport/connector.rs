@@ -389,7 +389,7 @@ impl Connector {
         // An earlier release refuses an extended hello as garbled.
         self.omits_extension = !was_open
             && !self.omits_extension
-            && matches!(broken, ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }))
+            && matches!(broken, ConnectionError::Refused(it) if frame::is_undecodable(it))
             && !self.extension().is_required();
         if self.omits_extension {
             self.state = State::Backoff { until: cx.now };

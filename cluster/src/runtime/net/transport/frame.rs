@@ -14,6 +14,8 @@ pub const PROTOCOL: u8 = 4;
 pub(crate) const MAGIC: [u8; 2] = [0xC7, 0x5E];
 /// The size of the header, in bytes.
 pub(crate) const HEADER: usize = 16;
+/// The start of the text of each refusal that a damaged frame causes. Earlier releases use the same words.
+const A_FRAME: &str = "a frame ";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -149,6 +151,11 @@ pub(crate) fn read_refusal(body: &[u8]) -> Refused {
     Refused { reason, detail }
 }
 
+/// Returns `true` if `refused` shows that an intact frame could not be decoded, as a newer hello is by an earlier release.
+pub(crate) fn is_undecodable(refused: &Refused) -> bool {
+    refused.reason == Reason::Garbled && !refused.detail.starts_with(A_FRAME)
+}
+
 fn append_with(
     kind: Kind,
     body_max: usize,
@@ -206,7 +213,7 @@ pub(crate) fn next(bytes: &[u8], body_max: usize) -> Result<Option<Frame<'_>>, R
         return Err(Refused::new(Reason::Version, detail));
     }
     let Some(kind) = kind else {
-        return Err(Refused::new(Reason::Garbled, format!("a frame of kind {}", header[3])));
+        return Err(Refused::new(Reason::Garbled, format!("{A_FRAME}of kind {}", header[3])));
     };
     let len = u32::from_le_bytes(header[4..8].try_into().expect("four bytes"));
     let len = usize::try_from(len).unwrap_or(usize::MAX);
@@ -217,7 +224,7 @@ pub(crate) fn next(bytes: &[u8], body_max: usize) -> Result<Option<Frame<'_>>, R
     let Some(body) = rest.get(..len) else { return Ok(None) };
     let sum = u64::from_le_bytes(header[8..].try_into().expect("eight bytes"));
     if sum != checksum(header, body) {
-        return Err(Refused::new(Reason::Garbled, "a frame whose checksum is wrong"));
+        return Err(Refused::new(Reason::Garbled, format!("{A_FRAME}whose checksum is wrong")));
     }
     Ok(Some(Frame { kind, body }))
 }

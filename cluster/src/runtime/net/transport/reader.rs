@@ -1,5 +1,7 @@
 //! Assembles received bytes into frames.
 
+use std::time::{Duration, Instant};
+
 use super::budget::Share;
 use super::connection::{Connection, KEPT_MAX, ReadOutcome};
 use super::frame::{self, Frame};
@@ -8,6 +10,10 @@ use crate::net::refusal::{ConnectionError, Reason, Refused};
 
 /// The maximum number of consecutive reads from a connection before other connections are served.
 const READS_MAX: usize = 8;
+/// A frame that keeps arriving must grow by [`GROWTH_MIN`] bytes within this time. After a damaged length, the following
+/// frames would otherwise disappear in a body that takes hours to complete.
+const GROWTH_PERIOD: Duration = Duration::from_secs(3);
+const GROWTH_MIN: usize = 16 << 10;
 
 /// A frame decoder that buffers a partially received frame.
 #[derive(Debug)]
@@ -16,7 +22,17 @@ pub(crate) struct Reader {
     share: Share,
     /// Whether the first frame has arrived.
     begun: bool,
+    period: Option<Period>,
     body_max: usize,
+}
+
+/// The span over which the growth of the partial frame is measured.
+#[derive(Clone, Copy, Debug)]
+struct Period {
+    start: Instant,
+    /// The size of the partial frame at the start.
+    size: usize,
+    follows_slow_one: bool,
 }
 
 /// The state of the socket after reading.
@@ -33,7 +49,7 @@ pub(crate) enum Progress {
 impl Reader {
     /// Creates a reader for bodies of at most `body_max` bytes. The first frame is limited to `GREETING_MAX`.
     pub(crate) fn new(share: Share, body_max: usize) -> Self {
-        Self { partial: Vec::new(), share, begun: false, body_max }
+        Self { partial: Vec::new(), share, begun: false, period: None, body_max }
     }
 
     /// Reads the available data and calls `each` for every complete frame.
@@ -46,7 +62,12 @@ impl Reader {
         for _ in 0..platform::limit("reads per turn", READS_MAX, 1..=8) {
             match connection.read(room)? {
                 ReadOutcome::Bytes(count) => self.take(&room[..count], &mut each)?,
-                ReadOutcome::Nothing => return Ok(Progress::Drained),
+                ReadOutcome::Nothing => {
+                    if !self.partial.is_empty() {
+                        self.check_growth(platform::now())?;
+                    }
+                    return Ok(Progress::Drained);
+                }
                 ReadOutcome::End => return Ok(Progress::End),
             }
         }
@@ -76,6 +97,23 @@ impl Reader {
             self.partial.shrink_to(KEPT_MAX);
         }
         Ok(self.count()?)
+    }
+
+    /// Fails if the partial frame has grown too slowly in two consecutive periods. A pause of the sender causes only one.
+    fn check_growth(&mut self, now: Instant) -> Result<(), Refused> {
+        let next = Period { start: now, size: self.partial.len(), follows_slow_one: false };
+        let period = self.period.get_or_insert(next);
+        match next.size - period.size {
+            GROWTH_MIN.. => *period = next,
+            0 => {}
+            _ if now < period.start + GROWTH_PERIOD => {}
+            _ if period.follows_slow_one => {
+                let detail = "a frame arrives too slowly, or its length is damaged";
+                return Err(Refused::new(Reason::Silent, detail));
+            }
+            _ => *period = Period { follows_slow_one: true, ..next },
+        }
+        Ok(())
     }
 
     /// Charges the partial frame, and all later partial frames, to `share`.
@@ -108,7 +146,7 @@ impl Reader {
         loop {
             let body_max = if self.begun { self.body_max } else { GREETING_MAX };
             let Some(frame) = frame::next(&bytes[used..], body_max)? else { return Ok(used) };
-            self.begun = true;
+            (self.begun, self.period) = (true, None);
             used += frame.len();
             each(frame)?;
         }
@@ -139,5 +177,21 @@ mod tests {
         }
         assert_eq!((on_frame, reader.partial.len()), (3, 0));
         assert!(reader.partial.capacity() <= KEPT_MAX, "{}", reader.partial.capacity());
+    }
+
+    #[test]
+    fn only_a_frame_that_keeps_arriving_slowly_is_refused() {
+        // Each arrival has the seconds since the start, and a number of bytes.
+        let first_refused = |arrivals: &[(u64, usize)]| {
+            let (mut reader, start) = (Reader::new(Budget::new(0).share(), 0), Instant::now());
+            arrivals.iter().position(|&(seconds, count)| {
+                reader.partial.resize(reader.partial.len() + count, 0);
+                reader.check_growth(start + Duration::from_secs(seconds)).is_err()
+            })
+        };
+        assert_eq!(first_refused(&[(0, 40), (2, 40), (3, 40), (5, 40), (6, 40)]), Some(4));
+        assert_eq!(first_refused(&[(0, 40), (60, 40), (120, 40)]), Some(2));
+        assert_eq!(first_refused(&[(0, 40), (60, 0), (120, 0), (180, 0)]), None);
+        assert_eq!(first_refused(&[(0, 40), (60, 40), (61, GROWTH_MIN), (120, 40)]), None);
     }
 }
