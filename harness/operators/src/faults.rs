@@ -8,6 +8,9 @@ use platform::thread::sleep;
 
 use crate::site::{HostId, SECOND, Site};
 
+/// The time within which a node must obey `SIGTERM`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Injects a few faults, one after another. Meanwhile, some system calls may fail on all machines.
 pub(crate) fn strike(site: &Site, mut rng: Rng) {
     let mut own = rng.clone().fork(0);
@@ -45,7 +48,14 @@ pub(crate) fn start_falsely(site: &Site, host: HostId, line: &str, rng: &mut Rng
     for _ in 0..rng.within(1..=8) {
         let node = site.start_once(host, line);
         hamper(site, &node, rng);
-        node.wait(SECOND / 4);
+        node.wait(short_or_long(rng).min(SECOND / 4));
+        if rng.below(2) == 0 {
+            site.note("# that process receives SIGTERM");
+            node.terminate();
+            if node.wait(STOP_TIMEOUT).is_none() {
+                site.ledger().fail("a starting node does not stop", node.output());
+            }
+        }
         node.kill();
         site.finish_node(&node);
     }
@@ -74,6 +84,9 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
     let (machine, span) = (site.machine(host), rng.span(SECOND / 2..=5 * SECOND));
     let Some(process) = site.host(host, |it| it.process.clone()) else { return };
     let note = |what: &str| site.note(format_args!("# fault: db-{host} {what}"));
+    if site.has_wrong_clocks {
+        site.set_clock_lag(host, Duration::from_secs(rng.clone().fork(1).below(1_000_000)));
+    }
     match rng.below(10) {
         kind @ (0 | 1) => {
             // Counting writes places the crash between two steps of whatever the node is doing.

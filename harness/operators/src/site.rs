@@ -105,8 +105,8 @@ pub(crate) struct Site {
     uses_names: bool,
     /// Whether `bully` prefers the lowest id.
     has_priorities: bool,
-    /// Whether each start of a node finds another wall clock. Sites whose keys expire have correct clocks.
-    has_wrong_clocks: bool,
+    /// Whether each start and each fault changes a node's wall clock. Sites whose keys expire have correct clocks.
+    pub(crate) has_wrong_clocks: bool,
     pub(crate) has_tls: bool,
     pub(crate) rarity: Option<Rarity>,
     /// Whether the applications of `dlock` use `dlock::connect` instead of `Locks`.

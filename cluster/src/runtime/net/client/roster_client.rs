@@ -25,6 +25,7 @@ use crate::net::transport::handshake::{Extension, Welcome};
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
 use crate::net::transport::tagged::GaugesFrame;
 use crate::runtime::jitter;
+use crate::runtime::store::remedy_for;
 use crate::{Access, NodeId};
 
 /// The typical delay before a change is repeated.
@@ -74,7 +75,12 @@ impl RosterClient {
         connectors.retarget((0..).map(NodeId::new).zip(targets).collect());
         let _reactor = PreparedLoop::new()
             .and_then(|prepared| prepared.start("net roster", Box::new(connectors)))
-            .map_err(|error| RosterError::Unavailable(format!("cannot start a thread: {error}")))?;
+            .map_err(|error| {
+                RosterError::Unavailable(format!(
+                    "cannot start a client: {error}{}",
+                    remedy_for(&error)
+                ))
+            })?;
         let silent = |address| Err(RosterError::Unavailable(format!("at {address}: {UNGREETED}")));
         let connections = addresses.iter().map(silent).collect();
         let deadline = after(platform::now(), timeout);

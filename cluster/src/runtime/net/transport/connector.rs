@@ -95,6 +95,7 @@ pub(crate) struct Connector {
     unknown: bool,
     /// Whether the next hello omits the extension, because the remote node could not decode the previous hello.
     omits_extension: bool,
+    warnings: logging::Recent,
     rng: Rng,
     net: Arc<NetContext>,
 }
@@ -136,6 +137,7 @@ impl Connector {
             opened_at: None,
             unknown: false,
             omits_extension: false,
+            warnings: logging::Recent::default(),
             rng,
             net,
         }
@@ -411,7 +413,7 @@ impl Connector {
             ConnectionError::Io(_) => was_open,
             ConnectionError::Refused(Refused { reason, .. }) => {
                 self.net.counters.refused(*reason);
-                self.refused.replace(*reason) != Some(*reason)
+                self.refused.replace(*reason) != Some(*reason) && self.warnings.admit(broken)
             }
         };
         if !self.line.accepts_any_node() {
