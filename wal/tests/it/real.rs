@@ -335,6 +335,17 @@ fn each_head_is_replayed_once_and_the_oldest_outlives_its_segment() -> anyhow::R
     Ok(())
 }
 
+#[cfg(unix)]
+#[test]
+fn unreadable_directory_does_not_count_as_a_missing_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log");
+    assert!(!Wal::exists(&path).unwrap());
+    // Unlike missing permissions, a link to itself also stops root.
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert!(Wal::exists(&path).is_err());
+}
+
 #[test]
 fn read_stops_at_the_end_of_the_file() -> anyhow::Result<()> {
     let directory = TempDir::new()?;

@@ -21,7 +21,7 @@ use platform::thread::sleep;
 use super::{Outcome, Test, Tester};
 use crate::health;
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, SECOND, Site};
+use crate::site::{DATA, HostId, Id, Site};
 
 /// The time within which a node must refuse a mistake.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(10);
