@@ -9,12 +9,13 @@ mod faults;
 mod journal;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -24,6 +25,7 @@ use cluster::store::fail_node;
 use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use platform::sync::lock;
 
 pub use self::error::capture_table_errors;
 use self::error::{advice, cause, damaged};
@@ -43,12 +45,14 @@ const QUEUE: usize = 32;
 /// Each node uses a subdirectory of `path` that is named after the node, such as `n1`. The storage engine uses about
 /// `memory` bytes, in addition to the [node's own memory limit](crate::Config::with_memory_max).
 pub fn tables_in(path: impl Into<PathBuf>, memory: usize) -> impl Tables {
-    InDirectories { path: path.into(), memory }
+    InDirectories { path: path.into(), memory, missing: Mutex::default() }
 }
 
 struct InDirectories {
     path: PathBuf,
     memory: usize,
+    /// The nodes whose table was missing, so that the last `open` has created an empty one.
+    missing: Mutex<BTreeSet<NodeId>>,
 }
 
 /// A table backed by the `fjall` crate. Writes may block, so they run on a dedicated thread.
@@ -146,6 +150,10 @@ impl InDirectories {
 
 impl Tables for InDirectories {
     fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
+        match self.with_directory(node, "open", directory::entries)?.is_empty() {
+            true => lock(&self.missing).insert(node),
+            false => lock(&self.missing).remove(&node),
+        };
         Ok(Arc::new(self.with_directory(node, "open", |path| Fjall::open(path, self.memory))?))
     }
 
@@ -156,6 +164,16 @@ impl Tables for InDirectories {
 
     #[cfg_attr(not(feature = "tracing"), expect(unused_variables))]
     fn set_aside(&self, node: NodeId, problem: &str) -> io::Result<()> {
+        // An operator would take the renamed, empty table for the lost one.
+        if lock(&self.missing).contains(&node) {
+            #[cfg(feature = "tracing")]
+            tracing::warn!(
+                %node, problem, path = %self.path.join(node.to_string()).display(),
+                "the table is missing, so the node fetches its data from the other replicas; it waits while too many of \
+                 them have lost data too"
+            );
+            return Ok(());
+        }
         let aside = self.with_directory(node, "rename", directory::set_aside)?;
         #[cfg(feature = "tracing")]
         tracing::warn!(

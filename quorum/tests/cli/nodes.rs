@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 
-use testkit::{Ports, Process, ProcessExt, eventually};
+use testkit::{Ports, Process, ProcessExt, Signal, eventually};
 
 use crate::{QUORUM, said};
 
@@ -81,6 +81,12 @@ impl Nodes {
 
     pub(crate) fn kill(&mut self, node: usize) {
         self.running[node - 1] = None;
+    }
+
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.running[node - 1].as_mut().expect("a running node").signal(Signal::TERM);
+        let (status, log) = self.exit(node);
+        assert!(status.success(), "{log}");
     }
 
     /// Waits until the node exits, and returns its exit status and its log.

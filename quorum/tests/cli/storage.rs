@@ -131,6 +131,30 @@ fn node_with_a_damaged_database_rebuilds_from_its_peers() {
 }
 
 #[test]
+fn waiting_node_keeps_an_intact_table_that_was_moved_into_its_new_one() {
+    let mut nodes = Nodes::on_disk(3);
+    (1..=3).for_each(|node| nodes.start(node));
+    nodes.say(1, &["SET up yes"], &["+OK"]);
+    nodes.kill_after_spill(2, "a");
+    [1, 3].into_iter().for_each(|node| nodes.kill(node));
+    let (table, saved) = (nodes.table(2), nodes.data(2).join("saved"));
+    fs::rename(&table, &saved).expect("rename");
+    nodes.start(2);
+    eventually("the node does not start", || {
+        nodes.log(2).contains("table is missing").then_some(())
+    });
+    eventually("the node is not up", || nodes.log(2).contains("disk was replaced").then_some(()));
+    nodes.stop(2);
+    assert!(!table.with_extension("old-1").exists(), "an empty table is kept as the old one");
+
+    fs::rename(&saved, table.join("saved")).expect("rename");
+    nodes.start(2);
+    let log = nodes.failure(2);
+    assert!(log.contains("`saved` is no part of it"), "{log}");
+    assert!(table.join("saved/version").exists());
+}
+
+#[test]
 fn partially_created_database_is_recreated() {
     let mut nodes = Nodes::on_disk(1);
     let created = ["lock", "0.jnl", "version", "keyspaces/0/v0"];

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::store::{WatchedFile, remedy_for, restrict_to_owner};
 use fjall::{AbstractTree, Keyspace};
-use platform::fs::{parent, sync_dir};
+use platform::fs::{DirEntry, parent, sync_dir};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::error::damaged;
@@ -26,7 +26,7 @@ const TREES: &str = "keyspaces";
 pub(super) fn prepare(path: &Path) -> io::Result<()> {
     platform::fs::create_dir_all(path)?;
     restrict_to_owner(path);
-    if platform::fs::list(path)?.iter().all(|(name, _)| platform::fs::is_clutter(name)) {
+    if entries(path)?.is_empty() {
         return Ok(());
     }
     let lock = File::options().create(true).truncate(false).write(true).open(path.join("lock"))?;
@@ -88,16 +88,35 @@ pub(super) fn sync_trees(path: &Path) -> io::Result<()> {
 }
 
 /// Removes the table at `path`, if there is one. The directory itself stays, because it may be a link or a mount point.
+///
+/// Fails without effect if the directory has anything else. `mv` puts an intact table there if it is meant to replace it.
 pub(super) fn empty(path: &Path) -> io::Result<()> {
     platform::fs::create_dir_all(path)?;
-    for entry in fs::read_dir(path)? {
-        let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => fs::remove_dir_all(entry.path())?,
-            false => fs::remove_file(entry.path())?,
+    let entries = entries(path)?;
+    let is_own = |name: &Path| {
+        name.extension().is_some_and(|it| it == "jnl")
+            || [DAMAGE_NOTE, TREES, "lock", "version"].iter().any(|it| name == Path::new(it))
+    };
+    if let Some((name, _)) = entries.iter().find(|it| !is_own(it.0.as_ref())) {
+        return Err(io::Error::other(format!(
+            "`{}` is no part of it: move that away, and if it is the intact table, let it replace the whole directory",
+            name.display()
+        )));
+    }
+    for (name, is_dir) in entries {
+        match is_dir {
+            true => fs::remove_dir_all(path.join(name))?,
+            false => fs::remove_file(path.join(name))?,
         }
     }
     sync_dir(path)
+}
+
+/// Returns the entries of the directory `path`, without those of file managers. A missing directory has none.
+pub(super) fn entries(path: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut entries = platform::fs::if_present(platform::fs::list(path))?.unwrap_or_default();
+    entries.retain(|(name, _)| !platform::fs::is_clutter(name));
+    Ok(entries)
 }
 
 /// Renames the table at `path` to the first free name of the form `n1.old-1`, and returns that path.

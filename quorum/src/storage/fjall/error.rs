@@ -50,6 +50,8 @@ pub(super) fn advice(error: &io::Error) -> &'static str {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free some space and start the node again"
         }
+        io::ErrorKind::PermissionDenied => "; the node's user must own all files in it",
+        io::ErrorKind::WouldBlock => "; raise the limit on threads or on memory",
         _ => cluster::store::remedy_for(error),
     }
 }
