@@ -136,6 +136,18 @@ fn bind_error_names_the_address_in_use() {
     assert_eq!((code, said), (Some(1), expected));
 }
 
+#[test]
+fn limit_on_file_sizes_is_reported_with_its_remedy() {
+    let (script, directory) = (r#"ulimit -f 0; exec "$@""#, tempdir());
+    let mut command = Command::new("sh");
+    command.args(["-c", script, "sh", BULLY, "run", "--id", "1", "--cluster", "tests", "--nodes"]);
+    command.args(["1=127.0.0.1:0", "--data"]).arg(directory.path());
+    let output = command.output().expect("it starts");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(said.contains("raise the limit on the size of files"), "{said}");
+}
+
 /// The nodes that did start are stopped too.
 #[test]
 fn dev_exits_when_a_node_fails_to_start() {

@@ -15,11 +15,10 @@
 #![allow(clippy::disallowed_methods, reason = "it starts real processes")]
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use cluster::cli::complain;
@@ -27,6 +26,7 @@ use dlock::client::Error;
 use dlock_client::ConnectOptions;
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::program::tree;
@@ -215,12 +215,7 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
     // Block all signals. A service manager signals every process of a service, but the watchdog must outlive
     // `dlock`.
     SigSet::all().thread_block()?;
-    let (sender, orders) = channel();
-    std::thread::spawn(move || {
-        let lines = io::stdin().lock().lines().map_while(Result::ok);
-        lines.map_while(|line| Orders::parse(&line)).try_for_each(|orders| sender.send(orders))
-    });
-    let Some((roots, why)) = wait(&orders) else { return Ok(()) };
+    let Some((roots, has_died)) = wait() else { return Ok(()) };
     // The write fails if `dlock` has died.
     let _ = writeln!(io::stdout());
     let mut killed = BTreeSet::from_iter(tree::kill_all(&roots));
@@ -235,7 +230,7 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
         }
     }
     // If `dlock` was only stopped, it reports the lost lock itself when it resumes.
-    if tree::report_unkillable(killed.clone()) || why != RecvTimeoutError::Disconnected {
+    if tree::report_unkillable(killed.clone()) || !has_died {
         return Ok(());
     }
     complain!("dlock: the lock holder died, so its command was killed");
@@ -246,18 +241,29 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
     }
 }
 
-/// Waits until the job must be killed, and returns its root processes and the reason. Returns `None` if `dlock` exited
-/// before starting a job.
-fn wait(orders: &Receiver<Orders>) -> Option<(Vec<Pid>, RecvTimeoutError)> {
-    let mut last = orders.recv().ok()?;
+/// Reads orders until the job must be killed. Returns its root processes, and whether `dlock` has died. Returns `None` if
+/// `dlock` exited before starting a job.
+///
+/// This uses no second thread, because the watchdog must also work at the limit on threads.
+fn wait() -> Option<(Vec<Pid>, bool)> {
+    let (input, mut unparsed, mut last) = (io::stdin(), Vec::new(), None::<Orders>);
     loop {
-        let next = match last.until {
-            Some(until) => orders.recv_timeout(until.saturating_duration_since(Instant::now())),
-            None => orders.recv().map_err(RecvTimeoutError::from),
+        let until = last.as_ref().and_then(|it| it.until);
+        let left =
+            until.and_then(|it| it.saturating_duration_since(Instant::now()).try_into().ok());
+        let mut room = [0; 4096];
+        let count = match poll(&mut [PollFd::new(&input, PollFlags::IN)], left.as_ref()) {
+            Ok(0) => return last.map(|it| (it.roots, false)),
+            polled => polled.and_then(|_| rustix::io::read(&input, &mut room)),
         };
-        match next {
-            Ok(next) => last = next,
-            Err(why) => return Some((last.roots, why)),
+        match count {
+            Ok(count @ 1..) => unparsed.extend_from_slice(&room[..count]),
+            Err(rustix::io::Errno::INTR) => {}
+            Ok(0) | Err(_) => return last.map(|it| (it.roots, true)),
+        }
+        while let Some(end) = unparsed.iter().position(|&it| it == b'\n') {
+            last = Orders::parse(&String::from_utf8_lossy(&unparsed[..end])).or(last);
+            unparsed.drain(..=end);
         }
     }
 }

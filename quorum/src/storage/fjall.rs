@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn failure_to_open_a_table_on_a_full_disk_names_the_remedy() {
-        let tables = InDirectories { path: "tables".into(), memory: MIB };
+        let tables =
+            InDirectories { path: "tables".into(), memory: MIB, missing: Mutex::default() };
         let is_advised = |kind: io::ErrorKind| {
             let result = tables.with_directory::<()>(NodeId::new(1), "open", |_| Err(kind.into()));
             result.unwrap_err().to_string().contains("free some space")

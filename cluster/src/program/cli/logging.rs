@@ -40,6 +40,8 @@ impl Logging {
     /// A separate thread writes the log, and lines are dropped if standard error stays blocked. In a server, the same
     /// applies to [`complain!`](crate::complain) and to panic messages, so this function replaces the panic hook.
     ///
+    /// From this call on, a write beyond the limit on file sizes fails, instead of killing the process without a message.
+    ///
     /// # Errors
     /// Returns [`Failure::Invalid`] if `RUST_LOG` is malformed, and [`Failure::System`] if the thread cannot be
     /// spawned.
@@ -48,6 +50,8 @@ impl Logging {
             // The simulator collects the events of all its processes.
             return Ok(());
         }
+        #[cfg(unix)]
+        catch_file_size_signal().map_err(Failure::system("catch signals"))?;
         let output = match serves {
             true => detach_stderr()?.clone(),
             false => Output::start("stderr", io::stderr())?,
@@ -81,6 +85,16 @@ impl Logging {
         }
         Ok(())
     }
+}
+
+/// Installs a handler for `SIGXFSZ`, unless it is ignored. Child processes would inherit an ignored signal, but no handler.
+#[cfg(unix)]
+fn catch_file_size_signal() -> io::Result<()> {
+    use signal_hook::consts::SIGXFSZ;
+    if !crate::net::process::ignored_signals()(SIGXFSZ) {
+        signal_hook::flag::register(SIGXFSZ, std::sync::Arc::default())?;
+    }
+    Ok(())
 }
 
 /// Returns the value of `--log`, which `dev` passes on to its nodes.

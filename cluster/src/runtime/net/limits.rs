@@ -136,7 +136,7 @@ pub(crate) fn front_max() -> usize {
 }
 
 /// Returns the process's open file limit.
-fn files_max() -> usize {
+pub(crate) fn files_max() -> usize {
     #[cfg(unix)]
     if let Ok((files, _)) = rlimit::Resource::NOFILE.get() {
         return usize::try_from(files).unwrap_or(usize::MAX);

@@ -33,6 +33,7 @@ pub fn remedy_for(error: &io::Error) -> &'static str {
     match error.raw_os_error().filter(|_| cfg!(unix)) {
         Some(EIO) => "; check the disk before you try again",
         Some(ENFILE | EMFILE) => "; raise the limit on open files",
+        _ if error.kind() == ErrorKind::FileTooLarge => "; raise the limit on the size of files",
         _ => "",
     }
 }

@@ -18,6 +18,7 @@ use platform::net::BACKLOG;
 use platform::thread::JoinHandle;
 use socket2::SockRef;
 
+use crate::net::limits::files_max;
 use crate::runtime::{lock, spawn_thread};
 
 /// The timeout for reading a request, and separately for writing the response.
@@ -83,6 +84,8 @@ impl Drop for HttpServer {
 
 fn run(listener: &TcpListener, stopped: &AtomicBool, respond: &(dyn Fn(&str) -> String + Sync)) {
     let connections = Connections::default();
+    // The node goes down if no file descriptor is left for its log.
+    let max = (files_max() / 16).clamp(1, CONNECTIONS_MAX);
     thread::scope(|scope| {
         for number in (0..).take_while(|_| !stopped.load(Ordering::Acquire)) {
             let Ok((stream, _)) = listener.accept() else {
@@ -90,10 +93,14 @@ fn run(listener: &TcpListener, stopped: &AtomicBool, respond: &(dyn Fn(&str) -> 
                 thread::sleep(TIMEOUT);
                 continue;
             };
-            let slot = connections.admit(number, stream);
+            let slot = Arc::new(connections.admit(number, stream, max));
             // After any failure, the client sees its connection close.
             let serve = move || drop(slot.serve(respond));
-            let _ = thread::Builder::new().name("http".to_owned()).spawn_scoped(scope, serve);
+            let builder = thread::Builder::new().name("http".to_owned());
+            // A lack of threads must not make a healthy node fail its probes.
+            if builder.spawn_scoped(scope, serve.clone()).is_err() {
+                serve();
+            }
         }
     });
 }
@@ -120,15 +127,15 @@ struct Slot<'a> {
 
 impl Connections {
     /// Waits for a free slot. If there is none, the oldest client that has not sent its request loses its slot.
-    fn admit(&self, number: u64, stream: TcpStream) -> Slot<'_> {
+    fn admit(&self, number: u64, stream: TcpStream, max: usize) -> Slot<'_> {
         let mut open = lock(&self.open);
-        if open.count >= CONNECTIONS_MAX
+        if open.count >= max
             && let Some((_, oldest)) = open.reading.pop_first()
         {
             // On Linux, a request that has already arrived is still read and answered.
             let _ = oldest.shutdown(Shutdown::Read);
         }
-        let waited = self.closed.wait_while(open, |open| open.count >= CONNECTIONS_MAX);
+        let waited = self.closed.wait_while(open, |open| open.count >= max);
         let mut open = waited.unwrap_or_else(PoisonError::into_inner);
         let stream = Arc::new(stream);
         open.count += 1;

@@ -413,7 +413,9 @@ impl Connector {
             ConnectionError::Io(_) => was_open,
             ConnectionError::Refused(Refused { reason, .. }) => {
                 self.net.counters.refused(*reason);
-                self.refused.replace(*reason) != Some(*reason) && self.warnings.admit(broken)
+                // Damage comes and goes, whereas the other reasons last until something changes.
+                self.refused.replace(*reason) != Some(*reason)
+                    && (*reason != Reason::Garbled || self.warnings.admit(broken))
             }
         };
         if !self.line.accepts_any_node() {
