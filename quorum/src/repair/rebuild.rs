@@ -163,6 +163,11 @@ impl Rebuild {
         self.sources.values().all(|source| source.next != Next::Note)
     }
 
+    /// Returns `true` while so many peers lack data that this node [must wait](Rebuilder::must_wait_for).
+    fn is_blocked(&self) -> bool {
+        self.sources.values().any(|source| source.is_awaited)
+    }
+
     /// Names the peers that are down and that the rebuild needs, once a peer has reported data.
     fn describe_wait(&self, env: &Common) -> Option<String> {
         let has_data = |source: &Source| matches!(source.next, Next::Page { .. } | Next::Done);
@@ -180,13 +185,12 @@ impl Rebuild {
 
     /// Names the peers whose loss of data keeps this node from replacing its lost table.
     fn describe_loss(&self) -> Option<String> {
-        let awaited = self.sources.iter().filter(|it| it.1.is_awaited && it.1.next == Next::Note);
-        let awaited = Vec::from_iter(awaited.map(|it| *it.0));
-        (!awaited.is_empty()).then(|| {
+        let lacking = self.sources.iter().filter(|it| it.1.is_awaited || it.1.next == Next::Lacks);
+        self.is_blocked().then(|| {
             format!(
                 "this node has lost its on-disk storage, which may hold the only copies of acknowledged writes, and \
                  data is also missing on {}: put the intact storage back, or see \"Damaged on-disk storage\" in the manual",
-                list(&awaited)
+                list(&Vec::from_iter(lacking.map(|it| *it.0)))
             )
         })
     }
@@ -329,8 +333,9 @@ impl Rebuilder {
     pub(crate) fn ask_sources(&mut self, env: &mut Env) {
         let Some(rebuild) = &mut self.rebuild else { return };
         let (incarnation, may_fetch) = (env.incarnation, rebuild.is_noted() && !env.awaits_table);
+        let is_blocked = rebuild.is_blocked();
         for (&node, source) in &mut rebuild.sources {
-            if source.next == Next::Note && source.due_in == 0 {
+            if source.must_note(is_blocked) && source.due_in == 0 {
                 source.due_in = source.patience;
                 env.out.send(node, Message::Emptied { incarnation });
             }
@@ -371,10 +376,12 @@ impl Rebuilder {
         is_whole: bool,
     ) {
         let must_wait = !is_whole && self.must_wait_for(env, from);
+        let is_blocked = self.rebuild.as_ref().is_some_and(Rebuild::is_blocked);
         let source = self.rebuild.as_mut().and_then(|rebuild| rebuild.sources.get_mut(&from));
         match source {
-            Some(source) if must_wait => source.is_awaited = true,
-            Some(source) if source.next == Next::Note && incarnation == env.incarnation => {
+            Some(source) if must_wait => source.is_awaited = source.next == Next::Note,
+            Some(source) if !is_whole && source.next == Next::Lacks && is_blocked => {}
+            Some(source) if source.must_note(is_blocked) && incarnation == env.incarnation => {
                 source.answered(match is_whole {
                     true => Next::Page { after: None, asked: None },
                     false => Next::Lacks,
@@ -494,6 +501,12 @@ impl Source {
     /// Creates a source that must acknowledge `Emptied` first.
     fn unnoted() -> Self {
         Self { next: Next::Note, ..Self::new() }
+    }
+
+    /// Returns `true` if the peer must acknowledge `Emptied`. A blocked rebuild keeps asking the peers that lack data,
+    /// because an operator may put their tables back.
+    fn must_note(&self, is_blocked: bool) -> bool {
+        self.next == Next::Note || is_blocked && self.next == Next::Lacks
     }
 
     /// Advances the resend timer by one probe interval.

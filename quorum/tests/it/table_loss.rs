@@ -118,6 +118,26 @@ fn rebuild_waits_for_a_source_that_loses_its_database_during_the_fetch() {
 }
 
 #[test]
+fn waiting_nodes_rebuild_whichever_of_the_lost_databases_is_put_back() {
+    for restored in 0..3 {
+        let (tables, lost) = (Fragile::seeded(9), [n(1), n(2), n(3)]);
+        let config = Config::default().with_quorums(5, 3, 3).with_hints_max(0);
+        let mut rig = Rig::new(small(config, &tables), 5);
+        rig.fill(KEYS, "value", among(&lost));
+        let intact = lost.map(|node| swap_table(&mut rig, &tables, node, Rows::new()));
+        rig.run(A_WHILE, all);
+        for node in lost {
+            let problem = rig.node(node).problem().unwrap_or_default();
+            assert!(problem.contains("put the intact storage back"), "{node}: {problem}");
+        }
+        swap_table(&mut rig, &tables, lost[restored], intact[restored].clone());
+        rig.run(A_WHILE, all);
+        lost.iter().for_each(|&node| assert_holds_all(&rig, node, "value"));
+        assert_eq!(rig.violation, None);
+    }
+}
+
+#[test]
 fn node_that_lost_its_database_coordinates_writes_within_the_operation_limit() {
     let tables = Fragile::seeded(8);
     let mut rig = Rig::new(small(Config::default().with_operations_max(4), &tables), 3);

@@ -75,7 +75,10 @@ impl Tester {
         self.start_listed(&members);
         self.await_health()?;
         let mut log = members.iter().flat_map(|it| self.log(it.1, start));
-        let warning = log.find(|line| line.contains("WARN") || line.contains("ERROR"));
+        // A `quorum` node that boots after its peers have initialized the store cannot tell that its disk is new.
+        let is_late =
+            |line: &str| self.site.program == Program::Quorum && line.contains("disk was replaced");
+        let warning = log.find(|it| (it.contains("WARN") || it.contains("ERROR")) && !is_late(it));
         ensure!(warning.is_none(), "a new cluster logs {warning:?}");
         Ok(members)
     }
