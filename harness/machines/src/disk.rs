@@ -275,6 +275,14 @@ impl Disk {
         Ok(())
     }
 
+    pub(crate) fn remap(&mut self) {
+        for node in &mut self.nodes {
+            if let Node::File(file) = node {
+                file.bad.clear();
+            }
+        }
+    }
+
     pub(crate) fn sync(&mut self, inode: Inode) {
         match &mut self.nodes[inode] {
             Node::File(file) => file.write_back(|| true),

@@ -318,6 +318,11 @@ impl Machine {
         disk.spoil(Path::new(path), offset).expect("the path is a file");
     }
 
+    /// Makes all bad sectors readable again.
+    pub fn remap(&self) {
+        self.shared.lock().state.machines[self.index].disk.remap();
+    }
+
     /// Returns a copy of the file or directory at `path`, including data that is not durable.
     pub fn copy(&self, path: &str) -> Option<Tree> {
         let disk = &mut self.shared.lock().state.machines[self.index].disk;

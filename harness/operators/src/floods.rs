@@ -13,17 +13,22 @@ const TERMINAL: &str = "10.0.0.0:";
 
 /// Returns a failure for the first warning or error that a node repeats too often in `log`.
 pub(crate) fn find(log: &[(Duration, String)]) -> Option<Failure> {
-    let mut times = BTreeMap::<_, Vec<_>>::new();
-    let is_warning = |line: &str| line.contains("WARN") || line.contains("ERROR");
-    log.iter().filter(|(_, line)| is_warning(line) && !line.starts_with(TERMINAL)).find_map(
-        |(time, line)| {
+    let mut machines = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+    for (time, line) in log.iter().filter(|it| !it.1.starts_with(TERMINAL)) {
+        let times = machines.entry(line.split(' ').next()).or_default();
+        if line.contains("INFO started") {
+            // A new process cannot know what the previous one has logged.
+            times.clear();
+        } else if line.contains("WARN") || line.contains("ERROR") {
             let earlier = times.entry(line).or_default();
             earlier.retain(|&it| it + WINDOW > *time);
             earlier.push(*time);
-            (earlier.len() > REPEATS_MAX)
-                .then(|| Failure::new("a warning floods the log", line.trim_end()))
-        },
-    )
+            if earlier.len() > REPEATS_MAX {
+                return Some(Failure::new("a warning floods the log", line.trim_end()));
+            }
+        }
+    }
+    None
 }
 
 #[cfg(test)]

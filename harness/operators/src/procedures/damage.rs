@@ -46,7 +46,13 @@ pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
         site.start(host, &site.host(host, |it| it.right_line.clone()));
         sleep(3 * SECOND);
     }
-    operator.await_ready(host)
+    let is_ready = operator.await_ready(host);
+    // A bad sector in unused space would otherwise strike during a later step.
+    if site.host(host, |it| it.refusal.is_none() && std::mem::take(&mut it.has_bad_sector)) {
+        site.note(format_args!("# the disk of db-{host} repairs the sector"));
+        site.machine(host).remap();
+    }
+    is_ready
 }
 
 /// Returns `true` for the files of the node's log and of its simulated table.

@@ -129,6 +129,7 @@ impl Credentials {
                 logging::reloaded(path);
                 warn_of_expiry(path, loaded.expiry);
                 (current.loaded, current.contents) = (loaded, contents);
+                current.warnings = logging::Recent::default();
             }
             Ok(())
         });
