@@ -163,7 +163,7 @@ impl Rebuild {
         self.sources.values().all(|source| source.next != Next::Note)
     }
 
-    /// Returns `true` while so many peers lack data that this node [must wait](Rebuilder::must_wait_for).
+    /// Returns `true` if this node [must wait](Rebuilder::must_wait_for) for a peer that also lacks data.
     fn is_blocked(&self) -> bool {
         self.sources.values().any(|source| source.is_awaited)
     }

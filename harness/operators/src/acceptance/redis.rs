@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use cluster::Rng;
 use platform::thread::sleep;
 
@@ -67,7 +67,9 @@ impl Client {
 
     /// Sends `commands` as a pipeline, and returns the texts in their replies.
     fn call(&mut self, commands: impl IntoIterator<Item = String>) -> Outcome<Vec<String>> {
-        Ok(self.0.call(&Vec::from_iter(commands))?.into_iter().flat_map(texts).collect())
+        let commands = Vec::from_iter(commands);
+        let describe = || format!("{} commands from {:.60?}", commands.len(), commands.first());
+        Ok(self.0.call(&commands).with_context(describe)?.into_iter().flat_map(texts).collect())
     }
 
     pub(super) fn ask(&mut self, command: &str) -> Outcome<Vec<String>> {
@@ -156,7 +158,10 @@ fn check_listings(client: &mut Client, rng: &mut Rng) -> Outcome {
     let found = client.scan(&format!("MATCH {prefix}[0-9]? COUNT {count} TYPE string"))?;
     same("SCAN", Vec::from_iter(found), lasting)?;
     same("SCAN for lists", client.scan("TYPE list")?.len(), 0)?;
-    same("KEYS", client.ask("KEYS *")?.len(), before + lasting.len())?;
+    // With the small limits of a simulation, each key may need its own read through the leader.
+    let all = before + lasting.len();
+    let listed = client.0.call_slow("KEYS *", all as u32 * SECOND / 25).context("KEYS")?;
+    same("KEYS", listed.into_iter().flat_map(texts).count(), all)?;
     same("DEL", client.ask(&format!("DEL {}", keys.join(" ")))?, [lasting.len().to_string()])?;
     same("DBSIZE after DEL", client.size()?, before)
 }

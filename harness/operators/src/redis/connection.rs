@@ -33,6 +33,12 @@ impl Connection {
         self.receive(commands.len())
     }
 
+    /// Like [`call`](Self::call), for a single command that may take `longer` than others.
+    pub(crate) fn call_slow(&mut self, command: &str, longer: Duration) -> io::Result<Vec<Frame>> {
+        self.send(&[command.to_owned()])?;
+        self.receive_within(1, TIMEOUT + longer)
+    }
+
     pub(super) fn send(&mut self, commands: &[String]) -> io::Result<()> {
         let encoded = String::from_iter(commands.iter().map(|it| encode(it)));
         self.0.send(encoded.as_bytes(), platform::now() + TIMEOUT)
@@ -40,7 +46,11 @@ impl Connection {
 
     /// Returns the replies to all `count` commands in flight.
     pub(super) fn receive(&mut self, count: usize) -> io::Result<Vec<Frame>> {
-        let deadline = platform::now() + TIMEOUT;
+        self.receive_within(count, TIMEOUT)
+    }
+
+    fn receive_within(&mut self, count: usize, timeout: Duration) -> io::Result<Vec<Frame>> {
+        let deadline = platform::now() + timeout;
         let (mut replies, mut received) = (Vec::new(), Vec::new());
         while replies.len() < count {
             match decode(&received).expect("the server sends valid replies") {
