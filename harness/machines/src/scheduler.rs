@@ -18,6 +18,9 @@ use crate::state::{Exit, Pid, State};
 const READING_NANOS: u64 = 100;
 /// The longest time for which a thread that could run is passed over, as on a busy machine.
 const DELAY_MAX: Duration = Duration::from_millis(20);
+/// The longest wait in an ended process. A thread that has caught and kept its [`Killed`] seems to be unwinding for as long as
+/// another thread waits in a destructor, so the two could otherwise wait for each other.
+const ENDED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) type Tid = usize;
 
@@ -123,6 +126,8 @@ impl Shared {
     pub(crate) fn wait(&self, pid: Pid, condition: Condition, timeout: Duration) {
         self.unwind_if_ended(pid);
         let mut inner = self.lock();
+        let has_ended = inner.state.processes[pid].exit.is_some();
+        let timeout = if has_ended { timeout.min(ENDED_WAIT_MAX) } else { timeout };
         let (tid, deadline) = (inner.current, self.elapsed().saturating_add(timeout));
         inner.set_timer(tid, deadline);
         inner.waiting[pid].push((tid, condition));

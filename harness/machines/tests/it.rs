@@ -164,3 +164,33 @@ fn thread_that_waits_while_it_unwinds_does_not_affect_other_threads() {
     });
     assert_eq!((is_affected, threads), (false, [0, 0]));
 }
+
+#[test]
+fn thread_that_keeps_its_kill_ends_although_another_thread_joins_it() {
+    struct Owner(Option<JoinHandle>);
+
+    impl Drop for Owner {
+        fn drop(&mut self) {
+            drop(self.0.take().map(JoinHandle::join));
+        }
+    }
+
+    for seed in 0..8 {
+        let threads = in_world(seed, |world| {
+            let process = world.add_machine().spawn(&["owner"], || {
+                let worker = || {
+                    let _kill = std::panic::catch_unwind(|| sleep(Duration::MAX));
+                    sleep(Duration::MAX);
+                };
+                let _owner = Owner(spawn("worker", Box::new(worker)).ok());
+                sleep(Duration::MAX);
+                0
+            });
+            sleep(Duration::from_secs(1));
+            process.kill();
+            sleep(Duration::from_secs(60));
+            process.resources()[0]
+        });
+        assert_eq!(threads, 0, "seed {seed}");
+    }
+}
