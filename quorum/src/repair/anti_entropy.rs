@@ -59,6 +59,8 @@ pub(crate) struct AntiEntropy {
     /// The storage revision at the end of the previous step. Newer writes are not sent, because they may still be in
     /// transit to the other replicas.
     settled: u64,
+    /// Whether the next step has one digest per key, because a peer could not scan even the first range.
+    is_detailed: bool,
 }
 
 /// The comparison of one batch of keys.
@@ -73,6 +75,8 @@ struct Step {
     cells: BTreeSet<Key>,
     /// Whether a replica lacks more entries than this step could send.
     has_more: bool,
+    /// The number of leading parts that every reply has covered. A peer with many more keys covers fewer than all.
+    covered: usize,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -97,7 +101,7 @@ impl AntiEntropy {
 
     /// Hashes the state for the model checker.
     pub(crate) fn fingerprint(&self, into: &mut Fingerprint) {
-        (&self.after, &self.step, self.due_in).hash(into);
+        (&self.after, &self.step, self.due_in, self.is_detailed).hash(into);
     }
 }
 
@@ -160,8 +164,9 @@ impl AntiEntropy {
                 bytes += key.as_str().len();
                 has_room
             });
+        let part_keys = platform::limit("keys per digest", PART_KEYS, 1..=16);
         for (count, (key, found)) in some.enumerate() {
-            if count % platform::limit("keys per digest", PART_KEYS, 1..=16) == 0 {
+            if self.is_detailed || count % part_keys == 0 {
                 parts.push(Part { upto: key.clone(), tombstones: Vec::new(), differs: false });
             }
             let nth = parts.len() - 1;
@@ -204,8 +209,8 @@ impl AntiEntropy {
             let parts = parts.iter().map(|part| part.upto.clone()).zip(digests).collect();
             env.out.send_now(node, Message::Compare { op, after: after.clone(), parts });
         }
-        let (awaited, cells) = (asked.clone(), BTreeSet::new());
-        let step = Step { op, parts, asked, awaited, cells, has_more: false };
+        let (awaited, cells, covered) = (asked.clone(), BTreeSet::new(), parts.len());
+        let step = Step { op, parts, asked, awaited, cells, has_more: false, covered };
         self.step = Some(step);
         self.due_in = env.config.anti_entropy_probes();
     }
@@ -229,6 +234,7 @@ impl AntiEntropy {
         let bytes_min = bytes_max / platform::limit("repaired keys", SENT_KEYS, 1..=16);
         let (mut room, mut after) = (bytes_max, self.after.as_ref());
         let mut cells = Vec::new();
+        step.covered = step.covered.min(held.len());
         for (nth, part) in step.parts.iter_mut().enumerate() {
             let held = held.get(nth);
             part.differs |= held != Some(&None);
@@ -284,7 +290,7 @@ impl AntiEntropy {
         shared.into_iter().filter(is_lacking).map(|(key, header, _)| (key, header)).collect()
     }
 
-    /// Ends the step and advances to the next keys, unless a replica still lacks entries from this step. Starts
+    /// Ends the step and advances past the compared keys, unless a replica still lacks entries from this step. Starts
     /// collecting the tombstones that all replicas hold.
     pub(super) fn end_step(
         &mut self,
@@ -294,11 +300,15 @@ impl AntiEntropy {
     ) {
         let Some(step) = self.step.take() else { return };
         self.settled = replica.storage().revision();
-        if step.has_more {
+        let needs_detail = step.covered == 0 && !step.parts.is_empty() && !self.is_detailed;
+        if step.has_more || needs_detail {
+            self.is_detailed |= needs_detail;
             self.due_in = 1;
             return;
         }
-        self.after = step.parts.last().map(|part| part.upto.clone());
+        // A single key is skipped if a peer has too many keys before it. Those reach this node through the peer's scan.
+        self.after = step.parts.get(step.covered.saturating_sub(1)).map(|part| part.upto.clone());
+        self.is_detailed = false;
         if !step.awaited.is_empty() {
             return;
         }

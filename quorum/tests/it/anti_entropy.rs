@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorum::invariants::converged;
 use quorum::{Config, Key, Message, Repair, Request};
 
-use crate::rig::{Rig, n};
-use crate::wire::{Fate, all, dropping, sent_to, stores_to};
+use crate::rig::{OP, Rig, entry, n};
+use crate::wire::{Fate, Letter, all, dropping, sent_to, stores_to};
 
 const A_WHILE: Duration = Duration::from_secs(3);
 
@@ -52,6 +52,24 @@ fn large_backlog_is_repaired_in_bounded_messages() {
     assert_eq!(converged(rig.nodes()), Ok(()));
     assert_eq!(rig.node(n(3)).entries().count(), 5_000);
     assert!(largest.get() <= 2_048, "{} keys are listed in one message", largest.get());
+}
+
+/// A node with a low weight has a fraction of its peer's keys, and the peer scans only a limited number per comparison.
+#[test]
+fn keys_reach_a_peer_that_has_many_more() {
+    for ratio in [10, 200] {
+        let (mut rig, numbers) = (Rig::new(Config::default(), 3), 0..20_000);
+        let entries = numbers.clone().map(|it| (Key::from(format!("{it:05}")), entry(1, 1)));
+        let message = Message::StoreMany { op: OP, entries: entries.collect() };
+        rig.hand_over(Letter { from: n(3), to: n(2), message });
+        let own = Vec::from_iter(numbers.step_by(ratio).map(|it| format!("{it:05} of n1")));
+        own.iter().for_each(|key| _ = rig.store(&**key, entry(1, 1)));
+        let is_others =
+            |it: &Letter| it.from != n(1) && matches!(it.message, Message::Compare { .. });
+        rig.run(10 * A_WHILE, dropping(is_others));
+        let missing = own.iter().filter(|key| rig.entry(n(2), key).value.is_none());
+        assert_eq!(missing.count(), 0, "with {ratio} times the keys");
+    }
 }
 
 /// The limit keeps the comparison messages small enough for any link.
