@@ -96,8 +96,8 @@
 //! A node that rejoins therefore does not disrupt the leader. In a partial partition, a node that can reach a majority
 //! becomes leader, because a voter with a longer log sends a pre-candidate the missing entries. If the runtime reports
 //! that the leader's process has exited ([`Input::Ended`](cluster::Input::Ended), for example over TCP), followers do
-//! not wait for an election timeout. Leadership can be [transferred](Raft::transfer) on request, and each read can
-//! choose a [`ReadLevel`].
+//! not wait for an election timeout. A long message that is [still arriving](Raft::receiving) counts as a heartbeat.
+//! Leadership can be [transferred](Raft::transfer) on request, and each read can choose a [`ReadLevel`].
 //!
 //! A node periodically takes a [`Snapshot`] of its state machine, writes the snapshot while it continues to serve, and
 //! then compacts its log. A follower that needs compacted entries receives the snapshot in chunks (§7). A snapshot

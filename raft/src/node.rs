@@ -151,6 +151,12 @@ impl<S: StateMachine> Node for Raft<S> {
         mem::swap(&mut self.out, out);
     }
 
+    fn on_receiving(&mut self, now: Now, peer: NodeId, out: &mut EffectsOf<Self>) {
+        mem::swap(&mut self.out, out);
+        self.receiving(now, peer);
+        mem::swap(&mut self.out, out);
+    }
+
     fn on_members_changed(&mut self, _now: Now, members: &Members, _out: &mut EffectsOf<Self>) {
         self.set_members(members);
     }

@@ -191,6 +191,13 @@ pub trait Node: Sized + Send + 'static {
     ) {
     }
 
+    /// Notifies the node that a long message from `peer` is still arriving. Later messages of that peer wait behind it, so
+    /// its silence is no sign of a failure.
+    ///
+    /// A server calls this method like [`handle`](Node::handle), at most every 10 ms and once per 16 KiB. The default
+    /// implementation does nothing.
+    fn on_receiving(&mut self, _now: Now, _peer: NodeId, _out: &mut EffectsOf<Self>) {}
+
     /// Replaces the list of nodes that this node can address. The list always contains this node, and later boots
     /// receive it too.
     ///

@@ -397,6 +397,13 @@ impl<N: Node> Node for Many<N> {
         }
     }
 
+    fn on_receiving(&mut self, now: Now, peer: crate::NodeId, _: &mut EffectsOf<Self>) {
+        for place in 0..self.slots.len() {
+            let slot = self.touch(place);
+            slot.node.on_receiving(now, peer, &mut slot.out);
+        }
+    }
+
     /// Gives the groups no waker, because each would start its own thread.
     fn set_waker(&mut self, _: Waker) {}
 

@@ -122,6 +122,10 @@ impl Node for LockNode {
         }
     }
 
+    fn on_receiving(&mut self, now: Now, peer: NodeId, _: &mut EffectsOf<Self>) {
+        self.core.raft.receiving(now, peer);
+    }
+
     fn on_members_changed(&mut self, _now: Now, members: &Members, _out: &mut EffectsOf<Self>) {
         self.core.raft.set_members(members);
     }

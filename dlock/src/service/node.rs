@@ -270,6 +270,10 @@ impl Node for ServiceNode {
         }
     }
 
+    fn on_receiving(&mut self, now: Now, peer: NodeId, _: &mut EffectsOf<Self>) {
+        self.core.raft.receiving(now, peer);
+    }
+
     fn on_members_changed(&mut self, _: Now, members: &Members, _: &mut EffectsOf<Self>) {
         self.core.raft.set_members(members);
     }

@@ -2,10 +2,10 @@
 
 use cluster::{NodeId, Now, Timestamp};
 
-use crate::StateMachine;
-use crate::message::Message;
+use crate::message::{Appended, Message};
 use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
+use crate::{LogIndex, Position, Round, StateMachine};
 
 impl<S: StateMachine> Raft<S> {
     /// Returns `true` if this node keeps supporting its current leader against the candidate `from`: "if a server
@@ -53,6 +53,22 @@ impl<S: StateMachine> Raft<S> {
         self.election.outsiders.clear();
         if self.config.stickiness {
             self.election.supports_until = now.monotonic + self.config.election_timeout_min();
+        }
+    }
+
+    /// Notifies this node that a long message from `node` is still arriving. If `node` is the leader, this counts as a
+    /// heartbeat. A command that takes longer than the election timeout to transmit would otherwise depose every leader.
+    pub fn receiving(&mut self, now: Now, node: NodeId) {
+        if self.leader != Some(node) || !matches!(self.role, RoleState::Follower) {
+            return;
+        }
+        self.draw_election_timeout(now);
+        self.heard_leader(now);
+        if now.monotonic >= self.election.reassures_at {
+            self.election.reassures_at = now.monotonic + self.config.heartbeat;
+            // A leader of any release counts this stale rejection as contact. It confirms no entry, read or lease.
+            let outcome = Appended::Refused { prev: LogIndex::ZERO, hint: Position::default() };
+            self.reject(node, Round::ZERO, outcome);
         }
     }
 

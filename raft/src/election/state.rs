@@ -16,6 +16,8 @@ pub(crate) struct Election {
     /// The time until which pre-votes are retried faster, because the leader has exited. Reset on contact from a
     /// leader.
     pub(crate) hurries_until: Timestamp,
+    /// The earliest time of the next reply to a leader whose message is still arriving.
+    pub(crate) reassures_at: Timestamp,
     /// A transfer from this node's last leadership whose outcome is not known yet.
     pub(crate) handover: Option<FinishedTransfer>,
     /// The candidates that are ahead of this node but are not among its voters, each with the end of its log. Reset on

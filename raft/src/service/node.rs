@@ -257,6 +257,10 @@ impl<S: StateMachine> Node for Service<S> {
         out.forward(&mut self.core.out);
     }
 
+    fn on_receiving(&mut self, now: Now, peer: NodeId, _: &mut EffectsOf<Self>) {
+        self.core.receiving(now, peer);
+    }
+
     fn on_members_changed(&mut self, _: Now, members: &Members, _: &mut EffectsOf<Self>) {
         self.core.set_members(members);
     }

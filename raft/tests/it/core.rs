@@ -13,8 +13,8 @@ use raft::{
 use crate::counter::{Command, Counter, Query};
 use crate::journal::{HEAVY, Journal};
 use crate::manual_cluster::n;
-use crate::messages::{ack, at, vote_denied, vote_granted};
-use crate::sim_cluster::plain;
+use crate::messages::{ack, append, at, vote_denied, vote_granted};
+use crate::sim_cluster::{HEARTBEAT, plain};
 use crate::snapshots::{captured, led, small};
 
 /// Effects with the wrapper's own response and event types, which the core never produces.
@@ -35,7 +35,11 @@ struct Wrapper {
 
 impl Wrapper {
     fn new(nodes: usize) -> Self {
-        let core = Raft::boot_core(&plain().trusting_disks(), boot(nodes, Vec::new())).unwrap();
+        Self::with(plain(), nodes)
+    }
+
+    fn with(config: Config<Journal>, nodes: usize) -> Self {
+        let core = Raft::boot_core(&config.trusting_disks(), boot(nodes, Vec::new())).unwrap();
         Self { core, out: Out::new(), now: START }
     }
 
@@ -84,6 +88,35 @@ fn commands_complete_in_order_with_their_request_ids() {
                     Applied { index: i3, request: Some(r4.2), output: 1 }]";
     assert_eq!(completed, expected);
     assert_eq!(node.core.machine().values, [10, 11]);
+}
+
+#[test]
+fn long_message_from_the_leader_keeps_both_sides_in_contact() {
+    let [mut leader, mut follower] =
+        [(); 2].map(|()| Wrapper::with(plain().with_check_quorum(true), 3));
+    leader.tick();
+    leader.core.receive(leader.now, n(2), vote_granted(1), &mut leader.out);
+    leader.flush();
+    leader.core.receive(leader.now, n(2), ack(1, 1), &mut leader.out);
+    leader.core.propose(leader.now, None, 7).unwrap();
+    leader.flush();
+    follower.core.receive(START, n(2), append(1, at(0, 0), &[(1, 0)], 0), &mut follower.out);
+    follower.flush();
+
+    let deadline = follower.core.deadline();
+    follower.core.receiving(leader.now, n(3));
+    assert_eq!((follower.flush(), follower.core.deadline()), (vec![], deadline));
+    for _ in 0..40 {
+        assert!(leader.tick().iter().all(|it| matches!(it, Message::Append(_))));
+        follower.now = leader.now;
+        (0..3).for_each(|_| follower.core.receiving(follower.now, n(2)));
+        assert!(follower.core.deadline() > Some(follower.now.monotonic + HEARTBEAT));
+        let [reply] = <[_; 1]>::try_from(follower.flush()).expect("one reply per heartbeat");
+        leader.core.receive(leader.now, n(2), reply, &mut leader.out);
+        assert_eq!(leader.flush(), [], "nothing is sent again");
+    }
+    assert!(leader.core.is_leader());
+    assert_eq!(leader.core.commit_index(), LogIndex::new(1));
 }
 
 #[test]

@@ -246,6 +246,12 @@ impl<N: Node> Host<N> {
                 }
             }
             #[cfg(feature = "net")]
+            Mail::News(News::Receiving(peer)) => {
+                if let Some(node) = &mut self.node {
+                    node.on_receiving(now, peer, &mut self.effects);
+                }
+            }
+            #[cfg(feature = "net")]
             Mail::News(News::DiskReplaced) => {
                 self.is_disk_replaced = true;
                 if let Some(node) = &mut self.node {

@@ -82,6 +82,8 @@ pub(crate) enum Mail<N: Node> {
 pub(crate) enum News {
     /// The process of this peer has exited.
     Ended(NodeId),
+    /// A long frame from this peer is still arriving.
+    Receiving(NodeId),
     /// This peer does not accept this node as a member.
     Refused { peer: NodeId, is_excluded: bool },
     /// A peer reports that this node previously ran on a different disk.

@@ -28,6 +28,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const HANDSHAKES_TIME: Duration = Duration::from_millis(2);
 /// The interval between certificate expiry checks. With long-lived connections, nothing else reads the certificate.
 const CERTIFICATE_CHECK: Duration = Duration::from_secs(24 * 60 * 60);
+use crate::runtime::threads::mailbox::News;
 
 /// An inbound connection from a peer or a client.
 struct Inbound {
@@ -289,11 +290,14 @@ impl Acceptor {
             _ => read,
         };
         let is_client = matches!(state, InboundState::Client(_));
+        if let (InboundState::Peer(id), Ok(Progress::Growing)) = (&state, &read) {
+            context.inbox.tell(News::Receiving(*id));
+        }
         if was_handshaking {
             self.handshake_done(cx, token);
         }
         match read {
-            Ok(Progress::Drained) => {}
+            Ok(Progress::Drained | Progress::Growing) => {}
             Ok(Progress::More) => self.read_later(token),
             Ok(Progress::End) | Err(ConnectionError::Io(_)) => self.disconnect(token),
             Err(ConnectionError::Refused(Refused { reason: Reason::Overloaded, .. }))

@@ -367,7 +367,7 @@ impl Connector {
             }
         }
         match read {
-            Ok(Progress::Drained | Progress::More) => {}
+            Ok(Progress::Drained | Progress::Growing | Progress::More) => {}
             Ok(Progress::End) => {
                 let kind = io::ErrorKind::UnexpectedEof;
                 let error = match self.state {

@@ -14,6 +14,8 @@ const READS_MAX: usize = 8;
 /// frames would otherwise disappear in a body that takes hours to complete.
 const GROWTH_PERIOD: Duration = Duration::from_secs(3);
 const GROWTH_MIN: usize = 16 << 10;
+/// The minimum interval between two results [`Progress::Growing`].
+const REPORT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A frame decoder that buffers a partially received frame.
 #[derive(Debug)]
@@ -33,6 +35,8 @@ struct Period {
     /// The size of the partial frame at the start.
     size: usize,
     follows_slow_one: bool,
+    /// The time at which the frame began, or its growth was last reported.
+    reported_at: Instant,
 }
 
 /// The state of the socket after reading.
@@ -40,6 +44,8 @@ struct Period {
 pub(crate) enum Progress {
     /// No more data is available at the moment.
     Drained,
+    /// Like `Drained`, and a frame that takes long to arrive has grown.
+    Growing,
     /// More data may be available.
     More,
     /// The other side has closed the connection.
@@ -62,12 +68,8 @@ impl Reader {
         for _ in 0..platform::limit("reads per turn", READS_MAX, 1..=8) {
             match connection.read(room)? {
                 ReadOutcome::Bytes(count) => self.take(&room[..count], &mut each)?,
-                ReadOutcome::Nothing => {
-                    if !self.partial.is_empty() {
-                        self.check_growth(platform::now())?;
-                    }
-                    return Ok(Progress::Drained);
-                }
+                ReadOutcome::Nothing if self.partial.is_empty() => return Ok(Progress::Drained),
+                ReadOutcome::Nothing => return Ok(self.check_growth(platform::now())?),
                 ReadOutcome::End => return Ok(Progress::End),
             }
         }
@@ -100,10 +102,16 @@ impl Reader {
     }
 
     /// Fails if the partial frame has grown too slowly in two consecutive periods. A pause of the sender causes only one.
-    fn check_growth(&mut self, now: Instant) -> Result<(), Refused> {
-        let next = Period { start: now, size: self.partial.len(), follows_slow_one: false };
+    fn check_growth(&mut self, now: Instant) -> Result<Progress, Refused> {
+        let (size, reported_at) =
+            (self.partial.len(), self.period.map_or(now, |it| it.reported_at));
+        let next = Period { start: now, size, follows_slow_one: false, reported_at };
         let period = self.period.get_or_insert(next);
         match next.size - period.size {
+            GROWTH_MIN.. if now >= reported_at + REPORT_INTERVAL => {
+                *period = Period { reported_at: now, ..next };
+                return Ok(Progress::Growing);
+            }
             GROWTH_MIN.. => *period = next,
             0 => {}
             _ if now < period.start + GROWTH_PERIOD => {}
@@ -113,7 +121,7 @@ impl Reader {
             }
             _ => *period = Period { follows_slow_one: true, ..next },
         }
-        Ok(())
+        Ok(Progress::Drained)
     }
 
     /// Charges the partial frame, and all later partial frames, to `share`.
@@ -177,6 +185,18 @@ mod tests {
         }
         assert_eq!((on_frame, reader.partial.len()), (3, 0));
         assert!(reader.partial.capacity() <= KEPT_MAX, "{}", reader.partial.capacity());
+    }
+
+    #[test]
+    fn growth_is_reported_only_after_enough_bytes_and_time() {
+        let (mut reader, start) = (Reader::new(Budget::new(0).share(), 0), Instant::now());
+        let arrivals = [(0, 1), (9, GROWTH_MIN), (10, GROWTH_MIN), (19, GROWTH_MIN), (99, 1)];
+        let reported = arrivals.map(|(millis, count)| {
+            reader.partial.resize(reader.partial.len() + count, 0);
+            reader.check_growth(start + Duration::from_millis(millis)).ok()
+                == Some(Progress::Growing)
+        });
+        assert_eq!(reported, [false, false, true, false, false]);
     }
 
     #[test]
