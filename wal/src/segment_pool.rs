@@ -106,7 +106,8 @@ impl SegmentPool {
 fn make<F: Files>(files: &mut F, name: &str, len: u64, stop: &AtomicBool) -> io::Result<()> {
     let file = files.create(name)?;
     let piece = (len / PIECES).next_power_of_two().clamp(PIECE_MIN, PIECE_MAX);
-    let zeroes = vec![0; piece.min(len) as usize];
+    let piece = platform::limit("piece of a spare", piece as usize, 4 << 10..=64 << 10);
+    let zeroes = vec![0; piece.min(len as usize)];
     let mut pieces = (0..len).step_by(zeroes.len());
     let made = pieces.try_for_each(|at| {
         if stop.load(Ordering::Relaxed) {

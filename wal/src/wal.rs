@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::background::StoppableJob;
 use crate::error::{AppendError, Failed, Naming as _, OpenError, Poisoned, SyncError};
-use crate::files::{Files, Os};
+use crate::files::{Files, Os, PAGE};
 use crate::format::{self, FRAME_LEN, FrameHeader, ITEM_LEN, Kind, SegmentHeader, Sequence};
 use crate::mutants::Mutant;
 use crate::options::Options;
@@ -423,11 +423,12 @@ impl<F: Files> Wal<F> {
         }
         let step = if self.segment_pool.is_making() { 0 } else { self.options.prepare_bytes };
         let upto = (end + step).min(self.options.segment_bytes.max(end));
-        let len = (upto - from).min(ZEROES_MAX) as usize;
+        let piece = platform::limit("pages of zeroes", ZEROES_MAX, 1..=4) as u64 * PAGE;
+        let len = (upto - from).min(piece) as usize;
         self.zeroes.resize(self.zeroes.len().max(len), 0);
         let mut at = from;
         while at < upto {
-            let len = (upto - at).min(ZEROES_MAX) as usize;
+            let len = (upto - at).min(piece) as usize;
             let zeroes = &self.zeroes[..len];
             let written = self.files.write_at(&self.active.file, at, zeroes);
             match written.or_failed("write", &self.active.name) {
@@ -548,8 +549,8 @@ fn remove<F: Files>(
     Ok(())
 }
 
-/// The maximum number of zero bytes per write.
-const ZEROES_MAX: u64 = 4 << 20;
+/// The maximum number of zeroed pages per write.
+const ZEROES_MAX: usize = 1024;
 
 /// Lists the directory. Returns the sorted segment numbers, the names of the spares, and whether an unfinished segment
 /// exists.

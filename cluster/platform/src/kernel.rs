@@ -54,6 +54,10 @@ pub trait Kernel: Send + Sync {
     fn print(&self, stream: Stream, bytes: &[u8]);
     /// Handles the stop signals from now on. Returns a flag that such a signal sets.
     fn catch_stop(&self) -> Arc<AtomicBool>;
+    /// Sends `NAME=VALUE` to the service manager, like `sd_notify`.
+    fn notify(&self, assignment: &str);
+    /// Returns the time within which the service manager expects each ping.
+    fn watchdog(&self) -> Duration;
     /// Ends the process, and unwinds the current thread.
     fn exit(&self, code: u8) -> !;
 

@@ -74,7 +74,7 @@ impl Ended {
             return;
         }
         self.order.push_back(key);
-        if self.order.len() > ENDED_MAX
+        if self.order.len() > platform::limit("ended attempts", ENDED_MAX, 4..=16)
             && let Some(oldest) = self.order.pop_front()
         {
             self.why.remove(&oldest);

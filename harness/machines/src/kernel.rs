@@ -17,7 +17,7 @@ use platform::kernel::{Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responde
 use crate::coroutines::Start;
 use crate::disk::{Inode, SECTOR};
 use crate::scheduler::{Inner, Shared, unwind};
-use crate::state::{Exit, Opened, Pid, State, ip};
+use crate::state::{Exit, Notice, Opened, Pid, State, WATCHDOG, ip};
 use crate::trouble::{Trouble, io_error};
 
 /// The Unix time at which every run starts.
@@ -179,6 +179,18 @@ impl Kernel for Calls {
 
     fn catch_stop(&self) -> Arc<AtomicBool> {
         Arc::clone(self.shared.lock().state.processes[self.pid].stop.get_or_insert_default())
+    }
+
+    fn notify(&self, assignment: &str) {
+        let (name, value) = assignment.split_once('=').expect("a notification has a value");
+        if let Ok(mut inner) = self.live() {
+            let notice = Notice { time: self.shared.elapsed(), value: value.to_owned() };
+            inner.state.processes[self.pid].notices.insert(name.to_owned(), notice);
+        }
+    }
+
+    fn watchdog(&self) -> Duration {
+        WATCHDOG
     }
 
     fn exit(&self, code: u8) -> ! {

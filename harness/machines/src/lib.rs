@@ -34,6 +34,6 @@ mod trouble;
 mod world;
 
 pub use disk::Tree;
-pub use state::Exit;
+pub use state::{Exit, Notice, WATCHDOG};
 pub use trouble::Trouble;
 pub use world::{Machine, Process, Run, Stuck, World, log, simulate};

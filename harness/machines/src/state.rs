@@ -15,6 +15,9 @@ use crate::disk::{Disk, Inode};
 use crate::network::Network;
 use crate::trouble::Trouble;
 
+/// The `WatchdogSec` of every process. The simulator records the pings, but kills no process that omits them.
+pub const WATCHDOG: Duration = Duration::from_secs(4);
+
 /// The index of a process. The process 0 controls the run.
 pub(crate) type Pid = usize;
 
@@ -26,6 +29,16 @@ pub enum Exit {
     Code(u8),
     /// The process was killed, or its machine lost power.
     Killed,
+}
+
+/// A notification from a process to its service manager.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Notice {
+    /// The time since the start of the run.
+    pub time: Duration,
+    /// The text after the equals sign.
+    pub value: String,
 }
 
 pub(crate) struct MachineState {
@@ -56,6 +69,8 @@ pub(crate) struct ProcessState {
     pub(crate) writes_left: Option<u32>,
     /// A trouble with its odds, which replaces that of the world.
     pub(crate) trouble: Option<(Trouble, u64)>,
+    /// The latest notification with each name.
+    pub(crate) notices: BTreeMap<String, Notice>,
     /// Standard output and standard error, interleaved.
     pub(crate) output: String,
     pub(crate) standard_output: Vec<u8>,

@@ -15,7 +15,7 @@ use platform::kernel::Kernel;
 use crate::disk::Tree;
 use crate::kernel::Calls;
 use crate::scheduler::Shared;
-use crate::state::{Exit, Opened, ProcessState, ip};
+use crate::state::{Exit, Notice, Opened, ProcessState, ip};
 use crate::trouble::Trouble;
 
 /// The real time without a change of turns after which a run counts as stuck.
@@ -357,6 +357,11 @@ impl Process {
     /// Returns the bytes of standard output so far.
     pub fn standard_output(&self) -> Vec<u8> {
         self.with(|process| process.standard_output.clone())
+    }
+
+    /// Returns the latest notification `name` to the service manager, such as `READY`.
+    pub fn notice(&self, name: &str) -> Option<Notice> {
+        self.with(|process| process.notices.get(name).cloned())
     }
 
     /// Returns the number of threads, of open files, and of sockets and pollers.

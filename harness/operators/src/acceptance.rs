@@ -5,6 +5,7 @@
 //! cluster: one that was restored, has replaced its founders, or has other options.
 
 mod backups;
+mod buffers;
 mod candidates;
 mod catalogue;
 mod certificates;
@@ -18,6 +19,7 @@ mod idle;
 mod limits;
 mod load;
 mod locks;
+mod manager;
 mod map;
 mod members;
 mod redis;
@@ -87,6 +89,8 @@ fn tests(site: &Site) -> Vec<Test> {
             ("a size limit is wrong", limits::check_sizes),
         ),
         (1, ("a stalled disk is handled wrongly", disks::check_stall)),
+        (1, ("a slow boot is reported wrongly", manager::check_slow_boot)),
+        (2 * is_raft, ("a large value is handled wrongly", buffers::check)),
         (1, ("a lost disk is handled wrongly", disks::check)),
         (2, ("an old copy is handled wrongly", copies::check)),
         (1, ("a timeout is not kept", deadlines::check)),

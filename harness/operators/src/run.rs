@@ -102,10 +102,15 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
             }
             let disks =
                 Vec::from_iter(site.members().into_iter().map(|it| (it, site.disk_id(it.1))));
+            let start = site.world.elapsed();
             let has_erred = perform(site, &step, &mut clients)?;
             for ((id, host), disk) in disks {
                 if !has_erred && step.keeps_disks() && site.members().get(&id) == Some(&host) {
                     site.check_disk_id(host, disk);
+                    // A hasty step may begin while a founder is still fetching its data.
+                    if !step.is_hasty {
+                        check_not_rebuilt(site, host, start)?;
+                    }
                 }
             }
             evidence(site)?;
@@ -117,6 +122,16 @@ fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
     clients.stop();
     clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))?;
     acceptance::perform(site, Rng::from_seed(plan.seed).fork(ACCEPTANCE_STREAM), plan.bug.is_some())
+}
+
+/// Checks that the node on `host` has not taken its data for lost since `time`.
+fn check_not_rebuilt(site: &Site, host: HostId, time: Duration) -> Result<(), Failure> {
+    let prefix = format!("{}: ", site.machine(host).ip());
+    let mut lines = site.world.log_since(time).into_iter();
+    match lines.find(|it| it.starts_with(&prefix) && it.contains("disk was replaced")) {
+        Some(line) => Err(Failure::new("a passing fault costs a disk", line.trim_end())),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a new cluster gets its lineage promptly. Until then, clients cannot tell it from another cluster.

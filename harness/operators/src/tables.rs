@@ -40,8 +40,11 @@ impl Tables for Directory {
     fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
         let (journal, batches) =
             Journal::open(self.0.join(node.to_string())).map_err(|error| match error {
-                OpenError::Corrupt { .. } => io::Error::new(ErrorKind::InvalidData, error),
-                OpenError::Failed { .. } => io::Error::other(error),
+                // A journal also counts a failed read as damage. `fjall` passes that error on.
+                OpenError::Corrupt { ref problem, .. } if !problem.contains("I/O error") => {
+                    io::Error::new(ErrorKind::InvalidData, error)
+                }
+                OpenError::Corrupt { .. } | OpenError::Failed { .. } => io::Error::other(error),
             })?;
         let mut rows = Rows::new();
         batches.into_iter().for_each(|batch| apply(&mut rows, batch));

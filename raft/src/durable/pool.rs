@@ -87,7 +87,8 @@ impl<T: Send + 'static> Pool<T> {
         let is_unfinished = !state.queue.is_empty() || !state.results.is_empty();
         drop(state);
         (0..wanted.min(idle)).for_each(|_| self.shared.has_work.notify_one());
-        if wanted > idle && self.threads.len() < THREADS_MAX {
+        let threads_max = platform::limit("query threads", THREADS_MAX, 1..=4);
+        if wanted > idle && self.threads.len() < threads_max {
             let (shared, place) = (Arc::clone(&self.shared), self.threads.len());
             match platform::thread::spawn(&self.name, Box::new(move || shared.work(place))) {
                 Err(error) if self.threads.is_empty() => return Err(error),

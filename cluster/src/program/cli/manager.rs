@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use platform::kernel;
 use sd_notify::NotifyState;
 
 /// The extension of the startup timeout per notification, in microseconds. Replaying a long log can exceed systemd's
@@ -15,9 +16,9 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     pub(super) fn new() -> Self {
+        let timeout = kernel::with(|it| it.watchdog()).or_else(sd_notify::watchdog_enabled);
         // Ping twice as often as required.
-        let pings = sd_notify::watchdog_enabled().map(|span| (span / 2, platform::now()));
-        Self { pings }
+        Self { pings: timeout.map(|span| (span / 2, platform::now())) }
     }
 
     pub(super) fn ping_if_due(&mut self) {
@@ -31,6 +32,8 @@ impl Watchdog {
 }
 
 pub(super) fn notify(state: NotifyState<'_>) {
-    // A failed notification does not stop the node.
-    let _ = sd_notify::notify(&[state]);
+    if kernel::with(|it| it.notify(&state.to_string())).is_none() {
+        // A failed notification does not stop the node.
+        let _ = sd_notify::notify(&[state]);
+    }
 }

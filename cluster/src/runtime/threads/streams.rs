@@ -24,7 +24,8 @@ pub struct Events<E>(queue::Receiver<Emitted<E>>);
 impl<E> Events<E> {
     /// Returns a stream, and a function that creates its subscription for each node.
     pub(crate) fn new() -> (Self, impl Fn() -> Subscription<E>) {
-        let (sender, receiver) = queue::bounded(EVENTS_MAX);
+        let (sender, receiver) =
+            queue::bounded(platform::limit("unread events", EVENTS_MAX, 1..=8));
         let sender = Arc::new(sender);
         (Self(receiver), move || Subscription::Events(Arc::clone(&sender)))
     }

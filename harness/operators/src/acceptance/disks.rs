@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use machines::{Exit, Process, Tree};
 use platform::thread::sleep;
 
-use super::{Outcome, Tester, same};
+use super::{Outcome, Tester, manager, same};
 use crate::clients::{self, Connection};
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site, option};
@@ -168,6 +168,7 @@ pub(super) fn check_stall(tester: &mut Tester) -> Outcome {
     let leaders: u64 = others.filter_map(|it| site.metric(it, "cluster_leader")).sum();
     same("the other leaders", leaders, u64::from(tester.has_leader()))?;
     ensure!(!site.is_ready(host), "n{id} is ready although its disk hangs");
+    ensure!(!manager::pings(&site, host), "n{id} pings its watchdog although its disk hangs");
     sleep(end.saturating_sub(site.world.elapsed()));
     tester.start(&[])
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use machines::Process;
 use platform::thread::sleep;
 
-use super::{Outcome, Tester, catalogue, row, same};
+use super::{Outcome, Tester, catalogue, manager, row, same};
 use crate::program::Program;
 use crate::site::{Host, HostId, Id, SECOND};
 use crate::telemetry::Metrics;
@@ -61,7 +61,10 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         catalogue::check(tester.site.program, node.id, &node.metrics)?;
     }
     tester.eventually(|| check_resources(tester, &nodes))?;
-    check_status(tester, &nodes)
+    let leader = nodes.iter().find(|it| it.get("leader") == 1).map(|it| it.id);
+    nodes.iter().try_for_each(|it| manager::check_healthy(&tester.site, it.host, leader))?;
+    // The removal of an expired key may change the numbers at any time.
+    tester.eventually(|| check_status(tester, &scrape(tester)?, leader))
 }
 
 /// Checks that all nodes hold the same resources. They have different histories, so a leak would set one apart.
@@ -199,8 +202,7 @@ fn check_quiet(tester: &Tester, before: &[Node]) -> Outcome {
 }
 
 /// Compares the output of `status` with the metrics.
-fn check_status(tester: &Tester, nodes: &[Node]) -> Outcome {
-    let leader = nodes.iter().find(|it| it.get("leader") == 1).map(|it| it.id);
+fn check_status(tester: &Tester, nodes: &[Node], leader: Option<Id>) -> Outcome {
     let table = tester.expect("status", tester.status_code(), &["node", "address"])?;
     ensure!(!table.contains("warning"), "`status` prints {table:?}");
     for node in nodes {

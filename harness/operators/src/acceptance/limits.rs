@@ -19,7 +19,7 @@ use crate::site::{HostId, SECOND, Site, WITHOUT};
 const VALUE_MAX: usize = 1 << 20;
 
 /// Restarts `hosts` with additional `options`, runs `check`, and restarts them as they were.
-fn with_options(
+pub(super) fn with_options(
     tester: &mut Tester,
     hosts: &[HostId],
     options: &str,
@@ -121,7 +121,13 @@ fn check_strings(mut client: Client, mut rng: Rng) -> Outcome {
     }
     same("STRLEN", client.ask(&format!("STRLEN {key}"))?, [&*length])?;
     same("the end of the value", client.ask(&format!("GETRANGE {key} -2 -1"))?, ["xy"])?;
-    same("DEL", client.ask(&format!("DEL {key}"))?, ["1"])
+    // Only the gap before a write counts towards the data of a script.
+    for (target, expected) in [("KEYS[1]", "nil"), ("KEYS[1]..i", "too much data")] {
+        let write = format!("redis.call('SETRANGE',{target},{},'z')", VALUE_MAX - 1);
+        let reply = client.ask(&format!("EVAL for\ti=1,33\tdo\t{write}end 1 {key}"))?.concat();
+        ensure!(reply.contains(expected), "33 times `{write}` returns {reply:?}");
+    }
+    same("DEL", client.ask(&format!("DEL {key} {key}1"))?, ["1"])
 }
 
 fn check_entries(site: &Site, mut rng: Rng) -> Outcome {
@@ -163,5 +169,7 @@ fn expect_too_large<T: Debug>(result: Result<T, StoreError>) -> Outcome {
         matches!(result, Err(StoreError::Refused(quorum::Error::TooLarge { .. }))),
         "an entry above the limit gives {result:?}"
     );
+    let message = result.err().map(|it| it.to_string()).unwrap_or_default();
+    ensure!(message.contains("bytes, expected at most"), "{message:?} omits the limit");
     Ok(())
 }

@@ -36,7 +36,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         hosts.iter().map(count).sum::<Outcome<u64>>()
     };
     let sizes = Vec::from_iter(hosts.iter().map(|&it| journal_size(&site, it)));
-    let before = trouble(tester);
+    let (before, start) = (trouble(tester), site.world.elapsed());
     let (answered, redirected) = (requests(tester, "answered")?, requests(tester, "redirected")?);
     site.note(format_args!("# {THREADS} threads make {ROUNDS} calls each"));
     tester.apply(|site, mut rng| {
@@ -52,6 +52,9 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         Ok(())
     })?;
     same("the counters of faults", trouble(tester), before)?;
+    let mut warnings = site.world.log_since(start);
+    warnings.retain(|it| it.contains("WARN") || it.contains("ERROR"));
+    same("the warnings of the nodes and the clients", warnings, [""; 0])?;
     let answered = requests(tester, "answered")? - answered;
     ensure!(answered >= THREADS * ROUNDS, "the nodes count {answered} answered requests");
     let redirected = requests(tester, "redirected")? - redirected;

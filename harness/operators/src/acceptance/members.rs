@@ -24,6 +24,14 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     for taken in [&address, &site.alias(host)] {
         tester.expect(&format!("members add {UNKNOWN}={taken}"), failed, &[taken])?;
     }
+    for unusable in ["0.0.0.0:7001", "10.0.0.99:0", "db-99:0"] {
+        let refused = site.run(0, &format!("members add {UNKNOWN}={unusable}"));
+        ensure!(
+            !refused.is_success() && refused.output.contains(unusable),
+            "adding {unusable} prints {:?}",
+            refused.output
+        );
+    }
     tester.expect(&format!("members add {id}=db-{UNKNOWN}:7001"), failed, &["move"])?;
     tester.expect(&format!("members move {UNKNOWN}=db-{UNKNOWN}:7001"), failed, &["n99"])?;
     ensure!(

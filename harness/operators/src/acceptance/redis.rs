@@ -175,6 +175,7 @@ fn check_map(site: &Site, client: &mut Client, rng: &mut Rng) -> Outcome {
             "`{command}` returns {reply:?}, expected {expected:?}"
         );
     }
+    check_long_replies(client, &key)?;
     let random = client.ask("RANDOMKEY")?.concat();
     same(
         "the existence of a random key",
@@ -197,6 +198,23 @@ fn check_map(site: &Site, client: &mut Client, rng: &mut Rng) -> Outcome {
         client.call(commands.map(str::to_owned))?,
         ["OK", "OK", "OK", "OK", "QUEUED", "nil", "0"],
     )
+}
+
+/// Reads a value several times in one command or transaction. A simulation draws a limit that admits it only once.
+fn check_long_replies(client: &mut Client, key: &str) -> Outcome {
+    const LENGTH: usize = 40 << 10;
+    let describe = |it: String| if it.len() == LENGTH { "value".to_owned() } else { it };
+    let mut call = |commands: &[&str]| {
+        let replies = client.call(commands.iter().map(|it| it.replace("KEY", key)))?;
+        anyhow::Ok(Vec::from_iter(replies.into_iter().map(describe)))
+    };
+    call(&[&format!("SETRANGE KEY {} x", LENGTH - 1)])?;
+    let [refusal] = <[_; 1]>::try_from(call(&["MGET KEY KEY"])?).unwrap_or_default();
+    ensure!(refusal.starts_with("ERR"), "a long MGET gives {refusal:?}");
+    same("a pipeline", call(&["GET KEY", "GETEX KEY PERSIST", "GET KEY"])?, ["value"; 3])?;
+    // The writes of a transaction take effect even if their replies do not fit.
+    let replies = call(&["MULTI", "GET KEY", "GET KEY", "GETSET KEY x", "EXEC", "GETDEL KEY"])?;
+    same("a long transaction", &replies[4..], ["value", &refusal, &refusal, "x"])
 }
 
 fn check_levels(client: &mut Client) -> Outcome {

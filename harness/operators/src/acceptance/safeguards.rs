@@ -5,6 +5,7 @@
 
 mod directories;
 mod founding;
+mod layouts;
 mod lists;
 mod recoveries;
 mod restores;
@@ -30,7 +31,8 @@ const AGE: Duration = Duration::from_secs(3);
 
 /// Returns the tests that apply to `site`.
 pub(super) fn tests(site: &Site) -> Vec<Test> {
-    let [is_bully, is_raft] = [Program::Bully, Program::Raft].map(|it| site.program == it);
+    let [is_bully, is_raft, is_quorum] =
+        [Program::Bully, Program::Raft, Program::Quorum].map(|it| site.program == it);
     let has_log = site.program.has_log();
     let all: [(bool, Test); _] = [
         (true, ("a directory of another cluster is handled wrongly", directories::check_foreign)),
@@ -48,6 +50,8 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (has_log, ("a recovery beside running nodes is handled wrongly", recoveries::check_rivals)),
         (has_log, ("a recovery on a wrong node is accepted", recoveries::check_survivors)),
         (has_log, ("an old copy cannot be recovered", recoveries::check_old_copy)),
+        (has_log, ("a mistyped voter cannot be removed", restores::check_unlisted_voter)),
+        (is_quorum, ("a layout change cannot be aborted", layouts::check_abort)),
         (is_raft, ("a deleted command is handled wrongly", skips::check)),
     ];
     // The datacentres would repeat each typing error, and the nodes would refuse that first.

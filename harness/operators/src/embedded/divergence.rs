@@ -15,6 +15,8 @@ use crate::site::SECOND;
 
 /// The time within which idle replicas compare their digests and their audits.
 const DETECTION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(40);
+/// The advice of a node whose state differs from that of a majority.
+const ADVICE: &str = "replace this node";
 
 pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
     let (config, mut rng) = (settings.durable(), Rng::from_seed(platform::random()));
@@ -37,17 +39,20 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
         let problem =
             server.problem().with_context(|| format!("{} reports no problem", server.id()))?;
         let is_outvoted = server.id() == victim && settings.uses_stamps;
-        ensure!(
-            problem.contains("replace this node") == is_outvoted,
-            "{} reports: {problem}",
-            server.id()
-        );
+        ensure!(problem.contains(ADVICE) == is_outvoted, "{} reports: {problem}", server.id());
         ensure!(
             server.id() == victim || problem.contains(&victim.to_string()),
             "{} reports: {problem}",
             server.id()
         );
     }
+    // Further audits find nothing new. The digest and the audit of each peer may each be a reason to log.
+    sleep(DETECTION_TIMEOUT);
+    let (count, least) = (history.count_logged(ADVICE), usize::from(settings.uses_stamps));
+    ensure!(
+        (least..=least * 2 * (settings.nodes - 1)).contains(&count),
+        "`{ADVICE}` is logged {count} times"
+    );
     nodes.retain(|it| it.server.id() != victim);
     history.note(format_args!("{victim} is replaced"));
     lose_disk(victim, &mut rng)?;

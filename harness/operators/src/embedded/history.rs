@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use cluster::NodeId;
 use machines::World;
@@ -36,6 +37,11 @@ impl History {
 
     pub(super) fn note(&self, line: impl Display) {
         lock(&self.state).report.transcript.push((self.world.elapsed(), format!("# {line}")));
+    }
+
+    /// Returns the number of lines with `text` that the run has logged.
+    pub(super) fn count_logged(&self, text: &str) -> usize {
+        self.world.log_since(Duration::ZERO).iter().filter(|it| it.contains(text)).count()
     }
 
     pub(super) fn report(&self) -> Report {

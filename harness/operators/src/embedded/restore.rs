@@ -79,7 +79,8 @@ fn start_regardless(settings: Settings, history: &Arc<History>) -> anyhow::Resul
         return Ok(());
     }
     let (config, listed) = (settings.durable(), settings.nodes as u32);
-    let started = settings.ids().flat_map(|id| config.serve(Arguments { id, listed, seed: None }));
+    let arguments = |id| Arguments { id, listed, seed: None, link_max: settings.link_max };
+    let started = settings.ids().flat_map(|id| config.serve(arguments(id)));
     // An application stops its server if the node refuses its data.
     let running = started.filter(|it| Call::run(it.server.failed()).wait_for(SECOND).is_none());
     let (nodes, floor) = (Vec::from_iter(running), history.length(0));

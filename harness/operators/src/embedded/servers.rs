@@ -48,7 +48,8 @@ pub(super) fn start<C: Serve>(
         1 => has_lost_disk(id)?.then_some(2),
         _ => Some(1),
     };
-    config.serve(Arguments { id, listed, seed }).with_context(|| format!("cannot start {id}"))
+    let arguments = Arguments { id, listed, seed, link_max: settings.link_max };
+    config.serve(arguments).with_context(|| format!("cannot start {id}"))
 }
 
 pub(super) fn lose_disk(id: NodeId, rng: &mut Rng) -> std::io::Result<()> {

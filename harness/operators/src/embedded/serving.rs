@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use cluster::many::{self, Many};
-use cluster::net::{self, Address, NetNode, Server};
+use cluster::net::{self, Address, Limits, NetNode, Server};
 use cluster::{NodeId, Port};
 use raft::groups::{complete_join, hand_over_groups};
 use raft::{Client, Config, Handle, Raft, Service};
@@ -38,6 +38,7 @@ pub(super) struct Arguments {
     pub(super) listed: u32,
     /// The node through which the server joins.
     pub(super) seed: Option<u32>,
+    pub(super) link_max: usize,
 }
 
 impl Arguments {
@@ -46,6 +47,7 @@ impl Arguments {
     }
 
     fn configure<N: NetNode>(self, builder: net::Builder<N>) -> net::Builder<N> {
+        let builder = builder.limits(Limits { link_max: self.link_max, ..Limits::default() });
         self.seed.map(address).into_iter().fold(builder, net::Builder::join).insecurely()
     }
 }

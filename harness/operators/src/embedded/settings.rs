@@ -43,6 +43,8 @@ pub(super) struct Settings {
     chunk_bytes: usize,
     pending_max: usize,
     sessions_max: u32,
+    /// The size of a server's send buffer to each peer.
+    pub(super) link_max: usize,
     /// Whether a durable machine behaves like the one on SQLite.
     pub(super) uses_stamps: bool,
 }
@@ -58,6 +60,7 @@ impl Settings {
             pending_max: 4 << rng.below(8),
             sessions_max: 1 << rng.below(6),
             uses_stamps: rng.below(3) > 0,
+            link_max: 256 << rng.below(12),
         }
     }
 

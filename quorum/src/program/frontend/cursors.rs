@@ -37,7 +37,8 @@ impl Cursors {
         let mut cursors = self.lock();
         let size = |cursor: &Cursor| cursor.after.as_str().len();
         let mut bytes = after.as_str().len() + cursors.iter().map(size).sum::<usize>();
-        while (cursors.len() >= CURSORS_MAX || bytes > BYTES_MAX)
+        let count_max = platform::limit("scan cursors", CURSORS_MAX, 2..=8);
+        while (cursors.len() >= count_max || bytes > BYTES_MAX)
             && let Some(oldest) = cursors.pop_front()
         {
             bytes -= size(&oldest);

@@ -357,7 +357,9 @@ impl ReplySize {
     fn admits(&mut self, value: &Option<Bytes>) -> bool {
         let length = value.as_ref().map_or(0, Bytes::len);
         self.0 += length;
-        length == 0 || self.0 == length || self.0 <= REPLY_MAX
+        length == 0
+            || self.0 == length
+            || self.0 <= platform::limit("values per reply", REPLY_MAX, 32 << 10..=64 << 10)
     }
 }
 

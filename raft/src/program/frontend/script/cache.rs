@@ -27,7 +27,8 @@ impl Cache {
         let entries = &mut *self.entries();
         if !entries.sources.contains_key(&digest) {
             entries.bytes += source.len();
-            while (entries.bytes > BYTES_MAX || entries.order.len() >= SCRIPTS_MAX)
+            let count_max = platform::limit("cached scripts", SCRIPTS_MAX, 2..=8);
+            while (entries.bytes > BYTES_MAX || entries.order.len() >= count_max)
                 && let Some(oldest) = entries.order.pop_front()
             {
                 entries.bytes -= entries.sources.remove(&oldest).map_or(0, |source| source.len());

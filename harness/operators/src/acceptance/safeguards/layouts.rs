@@ -1,0 +1,30 @@
+//! "Abort a layout change"
+
+use anyhow::ensure;
+
+use super::{Outcome, Tester};
+use crate::acceptance::{row, same};
+use crate::clients;
+
+/// Moves data to a node that has died. The change must wait for that node, and an abort must do without it.
+pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let shares = |table: &str| {
+        let share = |&(id, _)| Ok(row(table, &format!("n{id}"))?.join(" "));
+        members.iter().map(share).collect::<Outcome<Vec<_>>>()
+    };
+    let before = shares(&tester.expect("layout", 0, &[])?)?;
+    let (id, host) = tester.join_through(members[0].1);
+    tester.await_ready(host)?;
+    tester.kill(host);
+    let change = site.begin(0, &format!("layout {}", site.member_ids()));
+    tester.eventually(|| tester.expect("layout", 0, &["will hold"]))?;
+    let forget = format!("members forget {id} --timeout 2s");
+    ensure!(!site.run(0, &forget).is_success(), "a node of the next layout is forgotten");
+    ensure!(change.exit().is_none(), "the change ends without n{id}: {}", change.output());
+    same("the layout after the abort", shares(&tester.expect("layout --abort", 0, &[])?)?, before)?;
+    ensure!(!site.finish(&change).is_success(), "an aborted change reports success");
+    tester.eventually(|| tester.expect(&forget, 0, &[]))?;
+    site.state().members.remove(&id);
+    clients::probe(&site).map_err(anyhow::Error::msg)
+}
