@@ -54,11 +54,13 @@ impl RosterFile {
     ///
     /// A stored change overrides an address that is the same as in the last start. If the operator has edited the node's
     /// own address since then, that address becomes a change itself. An edited address of a peer may be mistyped, so
-    /// this node only tries it in turn with the stored address. A node that moves also tries the unedited addresses,
-    /// because its peers may return to them at the same time. A forgotten node stays forgotten.
+    /// this node only tries it in turn with the stored address. A node that has moved also tries the unedited
+    /// addresses, because its peers may have returned to them at the same time. A forgotten node stays forgotten.
     pub(crate) fn restarted(mut self, here: NodeId, mut given: Roster, joins: bool) -> Self {
-        let own = given.address(here).zip(self.configured.address(here));
-        let moves = own.is_some_and(|(new, old)| new != old);
+        let moves = given.address(here).is_some_and(|new| {
+            self.configured.address(here).is_some_and(|old| new != old)
+                || self.changes.address(here) == Some(new)
+        });
         for (id, address) in given.clone().nodes().filter(|(_, address)| address.is_connectable()) {
             // A recovery may not know the address of a lost node. Its placeholder is less than every address.
             if let Some(lost) = self.changes.get(id).filter(|it| !it.address.is_connectable()) {
@@ -283,12 +285,16 @@ mod tests {
 
     #[test]
     fn node_that_moves_tries_the_unedited_address_of_a_moved_peer() {
-        let stored: RosterFile = "node 1 0 a:2\nnode 2 0 b:1\nnode 2 1 b:2".parse().unwrap();
-        for (own, expected) in [("a:2", None), ("a:1", Some("b:1"))] {
+        let peer = "node 1 0 a:2\nnode 2 0 b:1\nnode 2 1 b:2";
+        for (change, own, expected) in [("", "a:2", None), ("node 1 1 a:2", "a:1", Some("b:1"))] {
+            let stored: RosterFile = format!("{peer}\n{change}").parse().unwrap();
             let given = [(1, own), (2, "b:1")].map(|it| (NodeId::new(it.0), it.1.parse().unwrap()));
-            let file = stored.clone().restarted(NodeId::new(1), Roster::configured(given), false);
-            let tried = file.former.address(NodeId::new(2)).map(ToString::to_string);
-            assert_eq!(tried.as_deref(), expected);
+            let mut file = stored;
+            for start in 1..=2 {
+                file = file.restarted(NodeId::new(1), Roster::configured(given.clone()), false);
+                let tried = std::mem::take(&mut file.former).address(NodeId::new(2)).cloned();
+                assert_eq!(tried.map(|it| it.to_string()).as_deref(), expected, "start {start}");
+            }
         }
     }
 
