@@ -239,6 +239,8 @@ impl ClusterArgs {
                 // If this fails too, running the command again completes the removal.
                 let _ = address
                     .or(stray)
+                    // The node may have joined since this command began.
+                    .or_else(|| remote.forgotten_at(node).filter(|_| !is_forgotten))
                     .map(|at| remote.change_roster(&RosterChange::Add(node, at), self.timeout));
             })?;
         }
