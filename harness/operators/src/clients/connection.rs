@@ -51,8 +51,11 @@ impl Connection {
             Self::Candidates(caller) => elections::campaign(site, caller, rng),
             Self::Locks(locks) => locks::work(site, locks, rng),
             Self::Url(client) => url::work(site, client, rng),
-            // Long values fill journal segments and TCP windows.
-            Self::Map(_) | Self::Store(_) => self.touch(site, key, 1 << rng.below(13)),
+            // Long values fill journal segments and TCP windows. On-disk storage keeps the longest ones separately.
+            Self::Map(_) | Self::Store(_) => {
+                let width = if rng.below(64) == 0 { 20 << 10 } else { 1 << rng.below(13) };
+                self.touch(site, key, width)
+            }
         }
     }
 

@@ -38,34 +38,48 @@ fn start<S: AnyList>(
     handle: &Handle<S>,
     rng: &mut Rng,
 ) -> Call<()> {
-    let (history, floor) = (Arc::clone(history), history.length(group));
     let handle = handle.with_timeout(rng.span(SECOND / 100..=2 * SECOND));
+    let call = start_kind(history, group, &handle, rng.below(32), rng);
+    Call::run(async move { drop(call.await) })
+}
+
+/// Starts a transfer if `kind` is 0, a read below 8, a write without a session below 12, and otherwise a write.
+fn start_kind<S: AnyList>(
+    history: &Arc<History>,
+    group: usize,
+    handle: &Handle<S>,
+    kind: u64,
+    rng: &mut Rng,
+) -> Call<Result<(), CallError>> {
+    let (history, floor) = (Arc::clone(history), history.length(group));
     let (number, node) = (rng.next(), handle.members()[rng.index(handle.members().len())]);
-    let (read, floor) = match rng.below(32) {
+    let (read, floor) = match kind {
         0 => {
             let transfer = handle.transfer(Some(node));
-            return Call::run(async move { drop(transfer.await) });
+            return Call::run(async move { transfer.await.map(drop) });
         }
         1 | 2 => (handle.read(()), floor),
         3 | 4 => (handle.read_at(ReadLevel::Lease, ()), floor),
         5 | 6 => (handle.read_from(node, ReadLevel::Follower, ()), floor),
         7 => (handle.read_from(node, ReadLevel::Local, ()), 0),
-        kind => {
+        _ => {
             let write =
                 if kind < 12 { handle.write_sessionless(number) } else { handle.write(number) };
             return Call::run(async move {
-                match write.await {
+                let written = write.await;
+                match &written {
                     Ok(position) => {
-                        history.check_length(position, floor);
-                        history.place(number, Some((group, position)));
+                        history.check_length(*position, floor);
+                        history.place(number, Some((group, *position)));
                     }
                     Err(error) if error.is_without_effect() => history.place(number, None),
                     Err(_) => {}
                 }
+                written.map(drop)
             });
         }
     };
-    Call::run(async move { read.await.iter().for_each(|list| history.read(group, list, floor)) })
+    Call::run(async move { read.await.map(|list| history.read(group, &list, floor)) })
 }
 
 /// Appends a number to a healthy group, and returns the new length.
@@ -77,15 +91,35 @@ fn write<S: AnyList>(history: &History, group: usize, handle: &Handle<S>) -> any
     Ok(position + 1)
 }
 
-/// Checks that each of the healthy `groups` accepts a write, and that every node then has all numbers.
-pub(super) fn audit<S: AnyList>(history: &History, groups: &[Handle<S>]) -> anyhow::Result<()> {
+/// Checks that each of the healthy `groups` serves every kind of read and write, and that every node has all numbers.
+pub(super) fn audit<S: AnyList>(
+    history: &Arc<History>,
+    groups: &[Handle<S>],
+) -> anyhow::Result<()> {
+    let mut rng = Rng::from_seed(platform::random());
     for (group, handle) in groups.iter().enumerate() {
         let length = write(history, group, handle)?;
         for &node in handle.members() {
             let list = handle.read_from(node, ReadLevel::Follower, ()).wait();
             history.read(group, &list.with_context(|| format!("cannot read from {node}"))?, length);
         }
+        for kind in [2, 4, 7, 8, 9] {
+            let call = start_kind(history, group, handle, kind, &mut rng);
+            call.wait().with_context(|| format!("a call of the kind {kind} fails"))?;
+        }
     }
+    Ok(())
+}
+
+/// Checks that a watch from the index of a read begins with the next write. The group must be healthy and idle.
+pub(super) fn audit_watch<S: AnyList>(history: &History, client: &Client<S>) -> anyhow::Result<()> {
+    let floor = history.length(0);
+    let (index, list) = client.read_indexed(()).wait().context("cannot read with an index")?;
+    history.read(0, &list, floor);
+    let mut watch = client.watch(index);
+    write(history, 0, client)?;
+    let next = Call::run(async move { watch.next().await }).wait_for(5 * SECOND);
+    history.place(next.context("a watch misses a write")??.command, Some((0, list.len())));
     Ok(())
 }
 

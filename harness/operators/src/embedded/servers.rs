@@ -108,13 +108,14 @@ fn operate(
 pub(super) fn settle(
     nodes: &[Member<impl Serve>],
     calls: &mut Vec<Call<()>>,
-    history: &History,
+    history: &Arc<History>,
 ) -> anyhow::Result<()> {
     calls.drain(..).for_each(Call::wait);
     nodes.iter().try_for_each(await_vote)?;
     // A call to a specific node fails at once until the client has reconnected.
     sleep(2 * Limits::default().rest_max);
     nodes.iter().try_for_each(|it| clients::audit(history, &it.handles))?;
+    nodes.iter().flat_map(|it| &it.client).try_for_each(|it| clients::audit_watch(history, it))?;
     nodes.iter().try_for_each(|it| check_health(it, nodes.len()))
 }
 

@@ -27,6 +27,8 @@ pub(super) trait Serve: Sized {
 /// A running server, and a handle for each of its groups.
 pub(super) struct Member<C: Serve> {
     pub(super) handles: Vec<Handle<C::List>>,
+    /// Absent if the server has several groups.
+    pub(super) client: Option<Client<C::List>>,
     pub(super) server: Server<C::Node>,
 }
 
@@ -69,7 +71,7 @@ impl<S: AnyList> Serve for Config<S> {
         let (client, server) = Client::builder(CLUSTER, self.clone())
             .directory(directory(arguments.id))
             .serve_with(arguments.id, &arguments.nodes(), |it| arguments.configure(it))?;
-        Ok(Member { handles: vec![Handle::clone(&client)], server })
+        Ok(Member { handles: vec![Handle::clone(&client)], client: Some(client), server })
     }
 
     fn hand_over(&self, server: &Server<Self::Node>) {
@@ -89,7 +91,7 @@ impl Serve for many::Config<Config<List>> {
         let port: Arc<dyn Port<Self::Node>> = server.port()?;
         let handles = Handle::over_groups(&port, self.groups());
         complete_join(&server, self.groups())?;
-        Ok(Member { handles, server })
+        Ok(Member { handles, client: None, server })
     }
 
     fn hand_over(&self, server: &Server<Self::Node>) {
