@@ -4,6 +4,7 @@ mod format;
 pub(crate) mod restore;
 
 use std::io::{BufWriter, Write};
+use std::time::Duration;
 
 use anyhow::Context;
 use cluster::cli::{BackupTarget, ClusterArgs};
@@ -21,7 +22,9 @@ fn keys_in_flight() -> usize {
 }
 
 /// The maximum number of attempts per request.
-const TRIES: usize = 5;
+const TRIES: u32 = 5;
+/// The pause before the first retry. It doubles each time, so that a congested link can drain.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Back up all keys to a file while the store is running.
 ///
@@ -84,7 +87,7 @@ fn write_keyspace(
             store.keys(prefix.clone(), after.clone())
         })?;
         for key in page.keys {
-            asked.pop_if_full().map_or(Ok(()), &mut take)?;
+            asked.make_room(&mut take)?;
             asked.push((key.clone(), store.get(key)), 0);
         }
         after = page.next;
@@ -97,10 +100,11 @@ fn write_keyspace(
 /// Waits for `call`. If the call fails, retries with `ask`, for up to `TRIES` attempts in total.
 fn again<T>(call: Call<T>, ask: impl Fn() -> Call<T>) -> Result<T, StoreError> {
     let mut outcome = call.wait();
-    for _ in 1..TRIES {
+    for retry in 0..TRIES - 1 {
         if outcome.is_ok() {
             break;
         }
+        platform::thread::sleep(PAUSE * (1 << retry));
         outcome = ask().wait();
     }
     outcome

@@ -135,9 +135,7 @@ impl Restore {
             for request in requests {
                 wait(&request, &key, store.ask(request.clone()))?;
             }
-            while let Some(oldest) = asked.pop_if_full() {
-                complete(oldest)?;
-            }
+            asked.make_room(&mut complete)?;
             asked.push((last.clone(), key, store.ask(last), backup.keys, bytes), bytes);
         }
         asked.into_requests().try_for_each(complete)?;
