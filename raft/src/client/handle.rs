@@ -14,6 +14,7 @@ use crate::client::call::{Call, CallError};
 use crate::client::leader_search::LeaderSearch;
 use crate::client::{ClientState, Slot, Take};
 use crate::observe::{Kind, Meter, Span};
+use crate::replication::progress::transit_time;
 use crate::{
     Change, Configuration, Error, Raft, ReadLevel, Reply, Request, Response, StateMachine, Status,
     Submission, WitnessRefusal,
@@ -337,6 +338,8 @@ pub(crate) struct ClientRequest<S: StateMachine, T> {
     search: Option<LeaderSearch>,
     has_waited: bool,
     was_sent: bool,
+    /// The further time before a command is sent again. Two copies of a large one would compete for a slow link.
+    transit: Duration,
     span: Span,
 }
 
@@ -365,7 +368,9 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
     ) -> Self {
         let searches =
             target == Target::Leader && matches!(request.kind(), Kind::Change | Kind::Transfer);
+        let bytes = if let Request::Write(command) = &request { S::size_of(command) } else { 0 };
         Self {
+            transit: transit_time(bytes as u64),
             client: Arc::clone(client),
             target,
             span: client.meter.span(request.kind()),
@@ -570,11 +575,12 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
             Target::Leader => matches!(self.request.kind(), Kind::Read | Kind::Session),
             Target::Node(_) => false,
         };
-        may_repeat.then(|| SILENCE_MIN * (1 << silent.min(DOUBLINGS_MAX)))
+        may_repeat.then(|| SILENCE_MIN * (1 << silent.min(DOUBLINGS_MAX)) + self.transit)
     }
 
+    /// A query may be slow, and a large answer may take long to arrive.
     fn may_run_long(&self) -> bool {
-        S::IS_DURABLE && self.request.kind() == Kind::Read
+        self.request.kind() == Kind::Read
     }
 
     fn has_effect(&self) -> bool {

@@ -13,6 +13,11 @@ const BYTE_ARRIVES_IN: u64 = 1_000;
 /// The time allowed for restoring and writing one byte of a snapshot, in nanoseconds.
 const RESTORES_BYTE_IN: u64 = 32;
 
+/// Returns the time allowed for `bytes` to reach another node's disk.
+pub(crate) fn transit_time(bytes: u64) -> Duration {
+    Duration::from_nanos(bytes.saturating_mul(BYTE_ARRIVES_IN))
+}
+
 /// The replication progress of a follower, as seen by the leader.
 ///
 /// While the leader does not know where the two logs match, it *probes* with one append at a time. Once an append is
@@ -205,8 +210,7 @@ impl Progress {
             ProgressState::Replicate { bytes, .. } => (*bytes as u64, 0),
             ProgressState::Snapshot(transfer) => transfer.under_way(),
         };
-        let arrives = sent.saturating_mul(BYTE_ARRIVES_IN);
-        Duration::from_nanos(arrives.saturating_add(whole.saturating_mul(RESTORES_BYTE_IN)))
+        transit_time(sent) + Duration::from_nanos(whole.saturating_mul(RESTORES_BYTE_IN))
     }
 
     /// Returns the index after which the leader must retain its log for this follower.

@@ -14,7 +14,7 @@ use raft::{
     ReadLevel, Reply, Request, Response, Sequence, SessionId, Status, Term,
 };
 
-use crate::journal::Journal;
+use crate::journal::{HEAVY, Journal};
 use crate::manual_cluster::n;
 use crate::mock_cluster::{Asked, LONG, MockCluster};
 
@@ -289,6 +289,32 @@ fn write_moves_past_a_silent_node_but_accepts_its_late_reply() {
         third.refuse(Error::Deposed);
     });
     mock.nothing_asked();
+}
+
+/// A further copy would share a slow link with the first one.
+#[test]
+fn large_write_gets_time_for_its_transfer_before_it_moves_on() {
+    let (mock, begun) = (MockCluster::with_session(), Instant::now());
+    let call = mock.handle.write(HEAVY);
+    let waiting = std::thread::spawn(|| call.wait());
+    let (first, _second) = (mock.next_at(n(1)), mock.next_at(n(2)));
+    assert!(begun.elapsed() > Duration::from_secs(2), "a second, and a microsecond per byte");
+    first.written(9);
+    assert_eq!(waiting.join().unwrap(), Ok(9));
+}
+
+/// The leader would otherwise send a large answer twice.
+#[test]
+fn read_that_is_redirected_to_a_silent_leader_keeps_waiting_for_it() {
+    let mock = MockCluster::new();
+    let call = mock.handle.read(());
+    let waiting = std::thread::spawn(|| call.wait());
+    let first = mock.next_at(n(1));
+    mock.next_at(n(2)).refuse(not_leader(Some(1)));
+    // The call asks another node only after it has waited for the leader again.
+    let _next = mock.next_at(n(2));
+    first.answer(Ok(Reply::Answer(vec![8])));
+    assert_eq!(waiting.join().unwrap(), Ok(vec![8]));
 }
 
 /// At the deadline, a write that a node has received fails with `Unknown`. A read, or a write that every node rejected,
