@@ -65,7 +65,7 @@ impl Default for Limits {
             frame_max: 16 << 20,
             memory_max: 256 << 20,
             link_max: 64 << 20,
-            requests_max: platform::limit("requests per client", 16_384, 4..=64),
+            requests_max: platform::limit("requests per client", 16_384, 16..=64),
             clients_max: 8192,
             strangers_max: 10_240,
             greeting_timeout: Duration::from_secs(5),

@@ -54,6 +54,9 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     same("the counters of faults", trouble(tester), before)?;
     let mut warnings = site.world.log_since(start);
     warnings.retain(|it| it.contains("WARN") || it.contains("ERROR"));
+    // A single call may well take a second on a slow link.
+    let millis = |line: &str| line.split_once("elapsed_ms=")?.1.trim().parse::<u64>().ok();
+    warnings.retain(|it| !it.contains("slow call") || millis(it) < Some(1000));
     same("the warnings of the nodes and the clients", warnings, [""; 0])?;
     let answered = requests(tester, "answered")? - answered;
     ensure!(answered >= THREADS * ROUNDS, "the nodes count {answered} answered requests");

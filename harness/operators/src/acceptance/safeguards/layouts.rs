@@ -1,6 +1,6 @@
 //! "Abort a layout change"
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 
 use super::{Outcome, Tester};
 use crate::acceptance::{row, same};
@@ -18,7 +18,9 @@ pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
     tester.await_ready(host)?;
     tester.kill(host);
     let change = site.begin(0, &format!("layout {}", site.member_ids()));
-    tester.eventually(|| tester.expect("layout", 0, &["will hold"]))?;
+    tester
+        .eventually(|| tester.expect("layout", 0, &["will hold"]))
+        .with_context(|| change.output())?;
     let forget = format!("members forget {id} --timeout 2s");
     ensure!(!site.run(0, &forget).is_success(), "a node of the next layout is forgotten");
     ensure!(change.exit().is_none(), "the change ends without n{id}: {}", change.output());
