@@ -9,7 +9,8 @@
 //! quorum.
 //!
 //! A peer that replies to probes may still be slow to receive large messages. Hint replay therefore backs off until the
-//! peer has acknowledged the whole previous batch, which may still be in transit.
+//! peer has acknowledged the whole previous batch, which may still be in transit. The size of a batch adapts to what the
+//! link carries in one probe interval, because requests would time out behind a longer queue.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -48,6 +49,10 @@ struct Peer {
     hints_in: u32,
     /// The resend timeout for the next batch of hints, in probe intervals.
     hints_patience: u32,
+    /// The size limit for the next batch of hints, in bytes.
+    hint_bytes: usize,
+    /// Whether the last batch has reached that limit.
+    are_hints_cut: bool,
 }
 
 /// A value that only gauges read. An exhaustive search treats states that differ only in such a value as equal.
@@ -68,6 +73,12 @@ impl Peer {
 const FAR_SUSPECT_AFTER: Duration = Duration::from_secs(1);
 /// The maximum resend timeout for hints, in probe intervals.
 const HINTS_PATIENCE_MAX: u32 = 16;
+
+/// Returns `bytes`, within the range of size limits for a batch of hints.
+fn hint_bytes(bytes: usize) -> usize {
+    let min = platform::limit("least hint bytes", 32 << 10, 1..=64);
+    bytes.clamp(min, platform::limit("hint bytes", 1 << 20, 64..=256))
+}
 
 /// One node's view of the liveness of its peers.
 #[derive(Clone, Debug, Hash)]
@@ -104,6 +115,8 @@ impl Peers {
             hints_awaited: 0,
             hints_in: 0,
             hints_patience: 1,
+            hint_bytes: hint_bytes(0),
+            are_hints_cut: false,
         };
         let peers = members.others(own).map(peer).collect();
         Self { own, own_datacentre: config.datacentre_of(own), peers }
@@ -245,11 +258,22 @@ impl Peers {
         self.index_of(node).is_some_and(|index| self.peers[index].hints_in == 0)
     }
 
-    /// Records that `count` hints were sent to `node`. The timeout for the next batch doubles, unless the node
-    /// acknowledges all of these hints.
-    pub(crate) fn sent_hints(&mut self, node: NodeId, count: usize) {
+    /// Returns the size limit for the batch of hints that is due for `node`. It halves if the last batch is overdue.
+    pub(crate) fn next_hint_bytes(&mut self, node: NodeId) -> usize {
+        let Some(peer) = self.index_of(node).map(|index| &mut self.peers[index]) else { return 0 };
+        if peer.hints_awaited > 0 {
+            peer.hint_bytes = hint_bytes(peer.hint_bytes / 2);
+        }
+        peer.hint_bytes
+    }
+
+    /// Records that `count` hints were sent to `node`, and whether the size limit has cut that batch. The timeout for
+    /// the next batch doubles, unless the node acknowledges all of these hints.
+    pub(crate) fn sent_hints(&mut self, node: NodeId, count: usize, is_cut: bool) {
         if let Some(index) = self.index_of(node) {
             let peer = &mut self.peers[index];
+            // Only a batch that is acknowledged at the first attempt shows that the link has room.
+            peer.are_hints_cut = is_cut && peer.hints_awaited == 0;
             (peer.hints_awaited, peer.hints_in) = (count, peer.hints_patience);
             peer.hints_patience = (2 * peer.hints_patience).min(HINTS_PATIENCE_MAX);
         }
@@ -263,6 +287,9 @@ impl Peers {
             peer.hints_awaited = peer.hints_awaited.saturating_sub(1);
             if peer.hints_awaited == 0 {
                 (peer.hints_in, peer.hints_patience) = (0, 1);
+                if std::mem::take(&mut peer.are_hints_cut) {
+                    peer.hint_bytes = hint_bytes(2 * peer.hint_bytes);
+                }
             }
         }
     }

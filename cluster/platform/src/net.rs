@@ -90,6 +90,9 @@ impl Stream {
         // connection stays stalled long after the link has recovered.
         #[cfg(target_os = "linux")]
         let _ = socket.set_tcp_user_timeout(Some(patience));
+        // The OS would queue megabytes for a slow link. The caller's own buffer can drop duplicates instead.
+        #[cfg(target_os = "linux")]
+        let _ = socket.set_tcp_notsent_lowat(64 << 10);
     }
 }
 

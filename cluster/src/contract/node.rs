@@ -92,7 +92,7 @@ pub trait Node: Sized + Send + 'static {
 
     /// Whether the protocol sends equal messages only to repeat one that may have been lost.
     ///
-    /// If it does, a server drops a large message while an equal one still waits to be sent to the same peer. Resends
+    /// If it does, a server drops a large message while an equal one may still be in transit to the same peer. Resends
     /// then do not congest a slow link.
     const IGNORES_DUPLICATES: bool = false;
 

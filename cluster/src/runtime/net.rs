@@ -27,7 +27,8 @@
 //! connection per direction, and each is re-established whenever it is lost. A message is dropped if there is no
 //! connection or if the [send buffer is full](Limits::link_max). Every [`Node`] must tolerate such losses. Otherwise,
 //! the messages on a connection are delivered once and in order. If a node [ignores
-//! duplicates](Node::IGNORES_DUPLICATES), a large message is also dropped while an equal one is in the send buffer.
+//! duplicates](Node::IGNORES_DUPLICATES), a large message is also dropped while an equal one is in the send buffer, and
+//! for 250 ms afterwards.
 //!
 //! An [`Address`] may contain a host name instead of an IP address. The name is resolved on a separate thread for every
 //! connection attempt, so a node that moves is found without a restart. If the name has several IP addresses, they are

@@ -23,16 +23,17 @@ impl Hints {
         }
         for node in env.members.others(env.id).collect::<Vec<_>>() {
             if self.is_beyond_window(env, node) {
-                for (key, entry) in
-                    self.batch(node, platform::limit("dropped hints", DROPPED, 1..=16))
-                {
+                let count = platform::limit("dropped hints", DROPPED, 1..=16);
+                for (key, entry) in self.batch(node, count, usize::MAX) {
                     self.forget_hint(env, node, &key, entry.version);
                     env.counts.hints_dropped += 1;
                 }
             } else if env.peers.is_live(node) && self.any_for(node) && env.peers.are_hints_due(node)
             {
-                let batch = self.batch(node, env.config.hint_replay_batch());
-                env.peers.sent_hints(node, batch.len());
+                let count = env.config.hint_replay_batch();
+                let batch = self.batch(node, count, env.peers.next_hint_bytes(node));
+                let is_cut = batch.len() < count.min(self.count_for(node));
+                env.peers.sent_hints(node, batch.len(), is_cut);
                 for (key, entry) in batch {
                     env.out.send_now(node, Message::Hint { key, entry });
                 }

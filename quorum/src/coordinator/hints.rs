@@ -9,9 +9,6 @@ use crate::config::Config;
 use crate::layout::datacentre::Datacentre;
 use crate::version::{Entry, Key, Version};
 
-/// The approximate maximum size of a batch of hints, so that replay does not delay the recipient's other messages.
-const BATCH_BYTES: usize = 1 << 20;
-
 /// Hints by node and key.
 ///
 /// A replica keeps only the highest version of a key, so one hint per node and key is enough. A hint with a higher
@@ -127,15 +124,15 @@ impl Hints {
         of_same.or_else(|| of_later.map(|(node, (key, entry))| (node, key, entry)).next())
     }
 
-    /// Returns up to `batch` hints for `node`, in key order. The result is limited to `BATCH_BYTES`, but always
+    /// Returns up to `batch` hints for `node`, in key order. The result is limited to `bytes_max`, but always
     /// includes the first hint.
-    pub(crate) fn batch(&self, node: NodeId, batch: usize) -> Vec<(Key, Entry)> {
+    pub(crate) fn batch(&self, node: NodeId, batch: usize, bytes_max: usize) -> Vec<(Key, Entry)> {
         let Some(hints) = self.by_node.get(&node) else { return Vec::new() };
         let mut bytes = 0;
         let fits = |&(key, entry): &(&Key, &Entry)| {
             let is_first = bytes == 0;
             bytes += entry.size(key);
-            is_first || bytes <= platform::limit("hint bytes", BATCH_BYTES, 1..=256)
+            is_first || bytes <= bytes_max
         };
         let batch = hints.iter().take(batch).take_while(fits);
         batch.map(|(key, entry)| (key.clone(), entry.clone())).collect()
@@ -177,6 +174,11 @@ impl Hints {
             self.by_node.remove(&node);
         }
         true
+    }
+
+    /// Returns the number of hints for `node`.
+    pub(crate) fn count_for(&self, node: NodeId) -> usize {
+        self.by_node.get(&node).map_or(0, BTreeMap::len)
     }
 
     /// Returns `true` if there are hints for `node`.

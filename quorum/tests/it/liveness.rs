@@ -277,9 +277,36 @@ fn hints_are_bounded_in_bytes_and_sent_a_few_at_a_time() {
     while sent.get() == 0 {
         rig.run(Config::default().probe_interval(), counted);
     }
-    assert_eq!(sent.get(), 2, "a mebibyte at a time");
+    assert_eq!(sent.get(), 1, "the first batch is small");
     rig.run(SETTLED, counted);
     assert_eq!((sent.get(), rig.gauge(n(1), "hints")), (5, 0));
+}
+
+#[test]
+fn batches_of_hints_grow_while_they_arrive_in_time() {
+    let (mut rig, not_n3) = (Rig::new(Config::default(), 3), dropping(sent_to(n(3))));
+    for key in 0..200 {
+        rig.send(n(1), Request::put(format!("{key:03}"), vec![0; (32 << 10) - 3]), not_n3);
+    }
+    rig.run(SETTLED, not_n3);
+    let mut next_batch = |fate: Fate| {
+        let count = Cell::new(0);
+        while count.get() == 0 {
+            rig.run(Config::default().probe_interval(), |letter| match letter.message {
+                Message::Hint { .. } => {
+                    count.set(count.get() + 1);
+                    fate
+                }
+                // Anti-entropy would deliver the values too.
+                Message::Compare { .. } => Fate::Drop,
+                _ => Fate::Deliver,
+            });
+        }
+        count.get()
+    };
+    assert_eq!([Fate::Deliver; 7].map(&mut next_batch), [1, 2, 4, 8, 16, 32, 32]);
+    assert_eq!([Fate::Drop; 3].map(&mut next_batch), [32, 16, 8]);
+    assert_eq!([Fate::Deliver; 3].map(&mut next_batch), [4, 4, 8]);
 }
 
 /// Checks that hints are resent with exponential backoff. Unacknowledged hints may still be in flight, and resending

@@ -123,7 +123,7 @@ impl Connection {
         self.push_with(kind, value, false)
     }
 
-    /// Like [`push`](Self::push). If `skips_duplicate` is set, a large frame is not appended while an equal one waits.
+    /// Like [`push`](Self::push). If `skips_duplicate` is set, a large frame is not appended while an equal one is in transit.
     pub(crate) fn push_with(
         &self,
         kind: Kind,
@@ -141,7 +141,7 @@ impl Connection {
         if let Err(problem) = frame::append(kind, value, inner.body_max, &mut inner.waiting) {
             return PushOutcome::Unsendable(problem);
         }
-        if skips_duplicate && inner.duplicates.contains(&inner.waiting[before..]) {
+        if skips_duplicate && inner.duplicates.contains(&inner.waiting[before..], platform::now) {
             inner.waiting.truncate(before);
             return PushOutcome::Queued;
         }
@@ -287,7 +287,7 @@ impl Inner {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     self.written += count;
-                    self.duplicates.advance(count);
+                    self.duplicates.advance(count, platform::now);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
