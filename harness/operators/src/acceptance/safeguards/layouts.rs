@@ -1,8 +1,9 @@
 //! "Abort a layout change"
 
 use anyhow::{Context, ensure};
+use platform::thread::sleep;
 
-use super::{Outcome, Tester};
+use super::{AGE, Outcome, Tester};
 use crate::acceptance::{row, same};
 use crate::clients;
 
@@ -16,6 +17,8 @@ pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
     let before = shares(&tester.expect("layout", 0, &[])?)?;
     let (id, host) = tester.join_through(members[0].1);
     tester.await_ready(host)?;
+    // A change begins only if the others know that the node has finished its start.
+    sleep(AGE);
     tester.kill(host);
     let change = site.begin(0, &format!("layout {}", site.member_ids()));
     tester
