@@ -1,5 +1,5 @@
 # An image with one of the programs. Select another one with `--build-arg PROGRAM=quorum`.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 ARG PROGRAM=raft
 WORKDIR /src
 COPY . .

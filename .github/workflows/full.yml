@@ -18,7 +18,7 @@ jobs:
           - name: lints
             only: format,clippy,features,scripts,dependencies,docs,api
           - name: platforms
-            only: oldest-rust,macos,playground,newest-sqlite,windows
+            only: macos,playground,newest-sqlite,windows
           - name: tests
             only: test
           - name: conformance

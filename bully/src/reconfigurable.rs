@@ -136,7 +136,7 @@ impl<N: Inner> Node for Reconfigurable<N> {
             match record.into_released() {
                 Ok(promise) => promises.push(promise),
                 Err(VoterRecord { voters, promise }) => {
-                    written = Some(voters).filter(|_| !config.planted().has(Bug::ForgetsVoters));
+                    written = (!config.planted().has(Bug::ForgetsVoters)).then_some(voters);
                     promises.extend(promise.filter(|it| promises.last() != Some(it)));
                 }
             }

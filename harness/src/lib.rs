@@ -25,6 +25,9 @@ pub use teaching::play;
 pub use teaching::practice;
 
 pub use compat::*;
+// Only a benchmark uses this crate, but Cargo has no optional dev-dependencies.
+#[cfg(feature = "rivals")]
+use omnipaxos_storage as _;
 
 /// Adapters for third-party reference implementations. See the [`rivals`](::rivals) crate.
 #[cfg(feature = "rivals")]

@@ -156,7 +156,7 @@ impl Value {
     /// Serializes `content` into a value. Replies use this to carry listings and status data.
     pub(crate) fn encoded(content: &impl Serialize) -> Self {
         let mut bytes = Vec::new();
-        encoding::append(content, &mut bytes).expect("the content is serializable");
+        encoding::encode(content, &mut bytes).expect("the content is serializable");
         bytes.into()
     }
 

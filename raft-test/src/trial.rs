@@ -150,7 +150,7 @@ fn recode<T: Debug + Serialize + DeserializeOwned>(value: &T) -> Result<T> {
     let mut bytes = Vec::new();
     // `round_trip` has the most helpful errors.
     encoding::round_trip(value)
-        .and_then(|()| encoding::append(value, &mut bytes).map_err(|error| error.to_string()))
+        .and_then(|()| encoding::encode(value, &mut bytes).map_err(|error| error.to_string()))
         .and_then(|()| encoding::read(&bytes))
         .map_err(|error| {
             Finding::new(FailureKind::Encoding, format!("{}: {error}", Text::of(value)))

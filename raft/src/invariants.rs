@@ -311,8 +311,7 @@ impl<S: StateMachine> Monitor<S> {
     ) -> Result<(), Violation> {
         let from = seen.commit.since(LogIndex::ZERO);
         let upto = node.commit_index().since(LogIndex::ZERO);
-        for place in from..upto {
-            let entry = &seen.log[place];
+        for (place, entry) in (from..upto).map(|place| (place, &seen.log[place])) {
             match self.committed.get_mut(place) {
                 Some((first, _)) if agrees_more(first, entry) => *first = Arc::clone(entry),
                 Some((first, _)) if same(first, entry) => {}

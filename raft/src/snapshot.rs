@@ -119,15 +119,11 @@ where
 /// # Panics
 /// Panics if the `Serialize` implementation of `value` fails, which does not happen for plain data.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("plain data is serializable")
+    postcard::to_vec(value).expect("plain data is serializable")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(Unreadable(format!("{} unexpected trailing bytes", rest.len()))),
-        Err(error) => Err(Unreadable(error.to_string())),
-    }
+    cluster::encoding::read(bytes).map_err(Unreadable)
 }
 
 /// The id of a snapshot. Snapshots with the same id have the same bytes. Prints as `i7@t3+120`.

@@ -125,8 +125,8 @@ impl SegmentHeader {
             self.floor,
             u64::from(self.recycled),
         ];
-        for (place, word) in bytes[24..].chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (place, word) in bytes[24..].as_chunks_mut().0.iter_mut().zip(words) {
+            *place = word.to_le_bytes();
         }
         let checksum = xxh3_64_with_seed(&bytes[8..], 0);
         bytes[..8].copy_from_slice(&checksum.to_le_bytes());
@@ -234,8 +234,8 @@ impl FrameHeader {
         frame[8..12].copy_from_slice(&FRAME_MAGIC);
         frame[12..16].copy_from_slice(&self.body.to_le_bytes());
         let words = [self.segment, self.offset, self.durable, self.first.0, self.floor];
-        for (place, word) in frame[16..56].chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (place, word) in frame[16..56].as_chunks_mut().0.iter_mut().zip(words) {
+            *place = word.to_le_bytes();
         }
         frame[56..60].copy_from_slice(&self.records.to_le_bytes());
         frame[60..64].copy_from_slice(&(self.kind as u32).to_le_bytes());

@@ -8,6 +8,8 @@
 
 pub mod fs;
 pub mod kernel;
+#[cfg(feature = "metrics")]
+pub mod metrics;
 #[cfg(feature = "net")]
 pub mod net;
 pub mod process;

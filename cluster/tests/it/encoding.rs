@@ -44,7 +44,7 @@ fn failed_round_trip_names_its_cause() {
 #[test]
 fn encoding_matches_postcard_for_compact_and_formatted_values() {
     let (address, mut bytes) = (Ipv4Addr::LOCALHOST, Vec::new());
-    encoding::append(&(address, format_args!("{address}")), &mut bytes).unwrap();
+    encoding::encode(&(address, format_args!("{address}")), &mut bytes).unwrap();
     assert_eq!(bytes, b"\x7f\0\0\x01\x09127.0.0.1");
     assert_eq!(encoding::encoded_size(&address), 4);
 }

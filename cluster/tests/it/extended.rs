@@ -39,7 +39,7 @@ fn added() -> impl Strategy<Value = Added> {
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encoding::append(value, &mut bytes).unwrap();
+    encoding::encode(value, &mut bytes).unwrap();
     bytes
 }
 

@@ -18,10 +18,10 @@ mod error;
 mod etcd;
 mod file;
 mod host;
-#[cfg(feature = "kubernetes-unpinned")]
+#[cfg(feature = "kubernetes-unpinned-0_29")]
 mod kubernetes;
 mod memory;
-#[cfg(any(feature = "etcd", feature = "kubernetes-unpinned"))]
+#[cfg(any(feature = "etcd", feature = "kubernetes-unpinned-0_29"))]
 mod multiplexed;
 mod notifier;
 mod options;

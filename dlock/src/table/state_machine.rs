@@ -65,7 +65,7 @@ impl TableSnapshot {
     }
 
     pub(crate) fn of(table: &impl Serialize) -> Self {
-        let bytes = postcard::to_allocvec(table).expect("plain data is serializable");
+        let bytes = postcard::to_vec(table).expect("plain data is serializable");
         Self { bytes: bytes.into(), read: 0 }
     }
 }

@@ -466,7 +466,7 @@ fn snapshot_that_violates_an_invariant_is_rejected() {
         [("0", 0u64, "last issued"), ("5", 1, "still waits"), ("10", 1, "ended at l10ms")]
     {
         // A snapshot starts with the time and the last token.
-        let start = postcard::to_allocvec(&(LogTime::ZERO.after(millis(time)), token)).unwrap();
+        let start = postcard::to_vec(&(LogTime::ZERO.after(millis(time)), token)).unwrap();
         let restored = TableSnapshot::restore(&mut table.clone(), &[&start, &bytes[2..]].concat());
         assert!(restored.unwrap_err().0.contains(text), "{text}");
     }

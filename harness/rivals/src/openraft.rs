@@ -1,4 +1,4 @@
-//! Runs `openraft` 0.9.25 (the stable series) in this process, with one thread and one runtime per node.
+//! Runs `openraft` 0.9 in this process, with one thread and one runtime per node.
 //!
 //! openraft has its own tasks and timers, so it cannot implement [`Node`](::cluster::Node) or run in the simulator.
 //! Each node has a single-threaded tokio runtime on a dedicated thread, so the node can be paused and killed like a
@@ -47,7 +47,7 @@ impl adapter::TypeConfig for Types {}
 
 /// Returns the openraft implementation.
 pub fn openraft() -> Implementation {
-    let summary = "openraft 0.9.25: one runtime per node, logs in memory, ensure_linearizable";
+    let summary = "openraft 0.9: one runtime per node, logs in memory, ensure_linearizable";
     let start: Arc<Start> = Arc::new(|setting| Ok(Box::new(Cluster::start(setting)?)));
     Implementation {
         // According to openraft's documentation ("Read Operation"), reads use `ensure_linearizable`, and `client_write`

@@ -149,7 +149,7 @@ impl State {
             return Entry::NEVER;
         }
         let mut known = Vec::new();
-        encoding::append(&self.known, &mut known).expect("dots are always serializable");
+        encoding::encode(&self.known, &mut known).expect("dots are always serializable");
         let (one, other) = (xxh3_64(&known), xxh3_64_with_seed(&known, 1));
         let sum = self.known.0.iter().fold(0, |sum: u64, &(_, count)| sum.saturating_add(count));
         let op = OpId { incarnation: Incarnation::new(other as u32), count: one };

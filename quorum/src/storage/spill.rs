@@ -103,7 +103,7 @@ fn name(kind: u8, key: &Key) -> Vec<u8> {
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encoding::append(value, &mut bytes).expect("entries are serializable");
+    encoding::encode(value, &mut bytes).expect("entries are serializable");
     bytes
 }
 

@@ -97,10 +97,10 @@ fn value_without_expiry_keeps_its_old_encoding() {
     let version = Version::new(7, n(1), OpId { incarnation: Default::default(), count: 3 });
     for value in [None, Some("sky")] {
         let (mut ever, mut now) = (Vec::new(), Vec::new());
-        encoding::append(&(version, value.map(str::as_bytes).map(<[u8]>::to_vec)), &mut ever)
+        encoding::encode(&(version, value.map(str::as_bytes).map(<[u8]>::to_vec)), &mut ever)
             .expect("encoding succeeds");
         let entry = Entry { version, value: value.map(Value::from) };
-        encoding::append(&entry, &mut now).expect("encoding succeeds");
+        encoding::encode(&entry, &mut now).expect("encoding succeeds");
         assert_eq!(now, ever);
         assert_eq!(encoding::read(&ever), Ok(entry));
     }

@@ -66,7 +66,7 @@ fn log_of_an_earlier_release_opens_and_then_records_the_write_quorum() {
     for next in [Some(current.clone()), None] {
         let layouts = Layouts { current: current.clone(), next };
         let mut bytes = vec![11]; // the index of `Record::Layouts`
-        encoding::append(&layouts, &mut bytes).expect("encoding succeeds");
+        encoding::encode(&layouts, &mut bytes).expect("encoding succeeds");
         let record = Record::Layouts(Box::new(layouts));
         assert_eq!(encoding::read(&bytes), Ok(record.clone()));
         rig.replace_disk(n(1), [rig.disk(n(1)), &[record]].concat());

@@ -286,7 +286,7 @@ fn corrupt_context_does_not_suppress_later_writes() {
         let mut rig = Rig::new(Config::default(), 3);
         let mut bytes = Vec::new();
         let seen = vec![((n(2), rig.node(n(2)).incarnation()), count)];
-        cluster::encoding::append(&(seen, false), &mut bytes).expect("encoding succeeds");
+        cluster::encoding::encode(&(seen, false), &mut bytes).expect("encoding succeeds");
         let context: Context = cluster::encoding::read(&bytes).expect("a valid context");
         rig.done(n(1), Request::replace("cart", "bread", context));
         rig.done(n(2), Request::put(cart(), "milk"));

@@ -56,7 +56,7 @@ impl Set {
 
     fn save(&mut self) -> Result<()> {
         let mut bytes = Vec::new();
-        cluster::encoding::append(&(&self.elements, &self.applied), &mut bytes).unwrap();
+        cluster::encoding::encode(&(&self.elements, &self.applied), &mut bytes).unwrap();
         if self.has(Bug::BuffersCommit) {
             self.buffered = Some(bytes);
             return Ok(());

@@ -57,8 +57,9 @@ impl<O: Clone + Serialize + DeserializeOwned> Bookmark<O> {
     /// Encodes the bookmark. Fails if the result could not be decoded, because the node could then not restart.
     pub(super) fn encode(&self) -> Result<AppliedState, String> {
         let version = if self.is_stamped { STAMPED_VERSION } else { VERSION };
-        let encoded = postcard::to_extend(self, vec![version]);
-        let metadata = encoded.map_err(|error| format!("cannot encode an output: {error}"))?;
+        let mut metadata = vec![version];
+        cluster::encoding::encode(self, &mut metadata)
+            .map_err(|error| format!("cannot encode an output: {error}"))?;
         Self::decode(&metadata)?;
         Ok(AppliedState::new(self.position.index, metadata))
     }

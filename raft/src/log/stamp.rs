@@ -79,7 +79,7 @@ mod tests {
     fn earlier_release_cannot_mistake_a_stamped_entry() {
         let payload = Payload::Submit(Box::new(stamped(5, 3).unwrap()));
         let entry = Entry { term: Term::new(1), index: LogIndex::new(2), payload };
-        let bytes = postcard::to_allocvec(&entry).unwrap();
+        let bytes = postcard::to_vec(&entry).unwrap();
         assert_eq!(postcard::from_bytes(&bytes), Ok(entry));
         assert!(postcard::from_bytes::<(Term, LogIndex, Payload<u8>)>(&bytes).is_err());
     }

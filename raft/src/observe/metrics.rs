@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use cluster::NodeId;
-use metrics::{
-    Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
-    gauge, histogram,
-};
+use platform::metrics::{Counter, Gauge, Histogram, counter, describe, gauge, histogram};
 
 use super::Kind;
 use crate::{CallError, Event, Status};
@@ -24,9 +21,11 @@ struct Call {
 
 impl Calls {
     pub(super) fn new(group: &str) -> Self {
-        describe_histogram!("raft_call_seconds", Unit::Seconds, "Latency of successful calls");
-        describe_counter!("raft_call_retries_total", "Number of times that calls were resent");
-        describe_counter!("raft_calls_total", "Calls that have ended, by outcome");
+        describe! {
+            describe_histogram!("raft_call_seconds", Unit::Seconds, "Latency of successful calls");
+            describe_counter!("raft_call_retries_total", "Number of times that calls were resent");
+            describe_counter!("raft_calls_total", "Calls that have ended, by outcome");
+        }
         let of = |kind: Kind| {
             let (group, call) = (|| group.to_owned(), || kind.to_string());
             Call {
@@ -132,19 +131,21 @@ impl Node {
     }
 
     fn describe() {
-        describe_gauge!("raft_up", "Whether the node responds");
-        describe_gauge!("raft_leader", "Whether the node considers itself the leader");
-        describe_gauge!("raft_disk_replaced", "Whether the node is a voter that has lost its disk");
-        describe_gauge!("raft_term", "The node's current term");
-        describe_gauge!("raft_commit_index", "The node's commit index");
-        describe_gauge!("raft_applied_index", "The node's applied index");
-        describe_gauge!("raft_log_entries", "Entries that the node holds in memory");
-        describe_gauge!("raft_sessions", "Sessions that are open on the node");
-        describe_counter!("raft_elections_total", "Elections that the node started");
-        describe_counter!("raft_leader_changes_total", "Number of times the node became leader");
-        describe_counter!("raft_step_downs_total", "Number of times the node stepped down");
-        describe_counter!("raft_snapshots_taken_total", "Snapshots that the node took");
-        describe_counter!("raft_snapshots_installed_total", "Snapshots that the node installed");
+        describe! {
+            describe_gauge!("raft_up", "Whether the node responds");
+            describe_gauge!("raft_leader", "Whether the node considers itself the leader");
+            describe_gauge!("raft_disk_replaced", "Whether the node is a voter that has lost its disk");
+            describe_gauge!("raft_term", "The node's current term");
+            describe_gauge!("raft_commit_index", "The node's commit index");
+            describe_gauge!("raft_applied_index", "The node's applied index");
+            describe_gauge!("raft_log_entries", "Entries that the node holds in memory");
+            describe_gauge!("raft_sessions", "Sessions that are open on the node");
+            describe_counter!("raft_elections_total", "Elections that the node started");
+            describe_counter!("raft_leader_changes_total", "Number of times the node became leader");
+            describe_counter!("raft_step_downs_total", "Number of times the node stepped down");
+            describe_counter!("raft_snapshots_taken_total", "Snapshots that the node took");
+            describe_counter!("raft_snapshots_installed_total", "Snapshots that the node installed");
+        }
     }
 
     pub(super) fn on_event(&self, event: &Event) {

@@ -68,8 +68,10 @@ pub(super) fn append<C>(
     for ((stamp, _), output) in batch.iter().zip(outputs) {
         encoded.clear();
         // The node stops at an output that it cannot encode, but only if a session needs it.
-        encoded = postcard::to_extend(output, encoded).unwrap_or_default();
-        bytes = postcard::to_extend(&(stamp.index, stamp.seed, &encoded), bytes)
+        if postcard::to_extend(output, &mut encoded).is_err() {
+            encoded.clear();
+        }
+        postcard::to_extend(&(stamp.index, stamp.seed, &encoded), &mut bytes)
             .expect("numbers can be encoded");
     }
     let last = batch[outputs.len() - 1].0.index.get().cast_signed();

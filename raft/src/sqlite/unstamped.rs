@@ -55,7 +55,7 @@ impl Unstamped {
         if self.connection.db.is_autocommit() {
             own!(self.connection.db, "BEGIN IMMEDIATE")?.raw_execute()?;
             for (index, command) in &self.pending {
-                let command = postcard::from_bytes(command).map_err(|it| it.to_string())?;
+                let command = cluster::encoding::read_prefix(command)?.0;
                 let _known = self.execute(machine, *index, &command)?;
                 if self.connection.db.is_autocommit() {
                     return Err(format!("the command {index} fails when it is repeated").into());
@@ -75,8 +75,7 @@ impl Unstamped {
         let output = guarded(|| Ok(self.execute(machine, index, command)?))
             .map_err(|it| CommandFailure(index, it))?;
         if !self.connection.db.is_autocommit() {
-            self.pending
-                .push((index, postcard::to_allocvec(command).map_err(|it| it.to_string())?));
+            self.pending.push((index, postcard::to_vec(command).map_err(|it| it.to_string())?));
         }
         Ok(output)
     }

@@ -137,7 +137,7 @@ fn snapshot_is_unaffected_by_concurrent_writes() {
 #[test]
 fn snapshot_is_a_postcard_encoded_map() {
     let held = BTreeMap::from([("sky", ("blue", Some(5_u64))), ("sun", ("red", None))]);
-    let bytes = postcard::to_allocvec(&(1_u64, held, [(5_u64, "sky")].as_slice()));
+    let bytes = postcard::to_vec(&(1_u64, held, [(5_u64, "sky")].as_slice()));
     let bytes = bytes.expect("encodable");
     let mut map = restored(&bytes);
     let mut again = written(&mut map, |_| {});
@@ -199,7 +199,7 @@ fn numbers_are_parsed_strictly_except_in_legacy_log_entries() {
 fn write_encoding_is_stable() {
     let pair = Pair::new(b"k", b"v");
     let write = Write::SetFor { pair, when: When::IfPresent, span: 5, returns_old: true };
-    let batch = |write| postcard::to_allocvec(&Batch { now: 1, writes: vec![write] });
+    let batch = |write| postcard::to_vec(&Batch { now: 1, writes: vec![write] });
     assert_eq!(batch(write).as_deref(), Ok(&b"\x01\x01\x04\x01k\x01v\x02\x05\x01"[..]));
     let add = Write::Add { key: "k".into(), by: 1 };
     assert_eq!(batch(add).as_deref(), Ok(&b"\x01\x01\x03\x01k\x02"[..]));

@@ -50,7 +50,7 @@ fn size_of_a_write_is_a_close_upper_bound_of_its_encoding() {
             ),
         ] {
             let batch = Batch { now: 1, writes: vec![write] };
-            let encoded = postcard::to_allocvec(&batch).expect("encodable").len();
+            let encoded = postcard::to_vec(&batch).expect("encodable").len();
             let size = Map::size_of(&batch);
             assert!((encoded..encoded + 128 + 64 * words).contains(&size), "{size} for {encoded}");
         }

@@ -95,7 +95,7 @@ fn etcd_raft_397_read_is_not_confirmed_by_an_earlier_round() {
     let mut cluster = led(3, leased());
     cluster.wires.clear();
     let first = cluster.read_at(1, ReadLevel::Index);
-    let asked: Vec<_> = cluster.wires.drain(..).collect();
+    let asked = std::mem::take(&mut cluster.wires);
     // The replies to the first round confirm only the first read. The second read arrives after that round was sent, so
     // it needs a new round.
     let second = cluster.read_at(1, ReadLevel::Index);

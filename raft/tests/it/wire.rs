@@ -168,9 +168,7 @@ fn writes_survive_a_crash_of_all_servers() {
     for value in 0..20 {
         assert_eq!(rack.handle().write(value).wait(), Ok(value as usize));
     }
-    for place in 0..3 {
-        drop(rack.servers[place].take());
-    }
+    rack.servers.iter_mut().for_each(|server| *server = None);
     for place in 0..3 {
         rack.boot(place, None);
     }

@@ -489,22 +489,22 @@ fn encoding_is_unchanged_without_witnesses() {
                 .map(|node| (node, disk(node)))
                 .collect(),
         };
-        let bytes = postcard::to_allocvec(&before).unwrap();
-        assert_eq!(postcard::to_allocvec(configuration).unwrap(), bytes);
+        let bytes = postcard::to_vec(&before).unwrap();
+        assert_eq!(postcard::to_vec(configuration).unwrap(), bytes);
         assert_eq!(&postcard::from_bytes::<Configuration>(&bytes).unwrap(), configuration);
     }
     for founded in [false, true] {
         let own = Identity { disk: DiskId::new(7), ..Identity::default() };
         let founders: BTreeMap<NodeId, DiskId> = [(n(2), DiskId::new(9))].into();
-        let bytes = postcard::to_allocvec(&(own, &founders, founded)).unwrap();
+        let bytes = postcard::to_vec(&(own, &founders, founded)).unwrap();
         let metadata = NodeMetadata { own, founders, founded, witness: false };
-        assert_eq!(postcard::to_allocvec(&metadata).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&metadata).unwrap(), bytes);
         for metadata in [NodeMetadata { witness: true, ..metadata.clone() }, metadata] {
-            let bytes = postcard::to_allocvec(&metadata).unwrap();
+            let bytes = postcard::to_vec(&metadata).unwrap();
             assert_eq!(postcard::from_bytes::<NodeMetadata>(&bytes).unwrap(), metadata);
         }
     }
     let witnessed = joint.leave_joint().and_then(|it| it.simple(&[Step::Witness(n(6))])).unwrap();
-    let bytes = postcard::to_allocvec(&witnessed).unwrap();
+    let bytes = postcard::to_vec(&witnessed).unwrap();
     assert_eq!(postcard::from_bytes::<Configuration>(&bytes).unwrap(), witnessed);
 }

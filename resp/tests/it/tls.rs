@@ -11,8 +11,8 @@ use super::*;
 
 /// Starts a server, and returns it with the session of a client that trusts it.
 fn start_tls(login_timeout: Duration) -> (Server, ClientConnection) {
-    // Another test may have installed the provider already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    #[allow(deprecated, reason = "the provider of the programs")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let authority = Authority::new();
     let issued = authority.certify("localhost").expect("a certificate");
     let parse = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
@@ -20,9 +20,13 @@ fn start_tls(login_timeout: Duration) -> (Server, ClientConnection) {
     let chain = vec![parse(&issued.certificate)];
     let mut roots = RootCertStore::empty();
     roots.add(parse(&authority.pem())).expect("a root");
-    let server = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    let server = ServerConfig::builder_with_provider(Arc::clone(&provider));
+    let server = server.with_safe_default_protocol_versions().expect("supported versions");
+    let server = server.with_no_client_auth().with_single_cert(chain, key);
     let server = Arc::new(server.expect("a matching key"));
-    let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let client = ClientConfig::builder_with_provider(provider);
+    let client = client.with_safe_default_protocol_versions().expect("supported versions");
+    let client = client.with_root_certificates(roots).with_no_client_auth();
     let client = ClientConnection::new(client.into(), "localhost".try_into().expect("a name"));
     let security = Security::default().with_tls(move || Arc::clone(&server));
     (start_with(security.with_login_timeout(login_timeout)), client.expect("a session"))

@@ -2,8 +2,6 @@
 
 #[cfg_attr(not(target_os = "linux"), path = "no_direct.rs")]
 mod direct;
-#[cfg(target_family = "wasm")]
-mod no_locks;
 mod os;
 #[cfg(feature = "sim")]
 mod sim;

@@ -1,17 +1,14 @@
 //! The implementation of `Files` for the real file system.
 
 use std::cell::RefCell;
-use std::fs::Metadata;
+use std::fs::{Metadata, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fs4::TryLockError;
 use platform::fs::{self, File, Mode};
 
 use super::Files;
 use super::direct::{AlignedBuffer, Direct};
-#[cfg(target_family = "wasm")]
-use super::no_locks as fs4;
 use crate::BackgroundJob;
 
 /// A directory in the real file system. Missing parent directories are created.
@@ -50,7 +47,7 @@ impl Drop for OsLock {
     fn drop(&mut self) {
         // Closing the file is not enough. A child process spawned by another thread briefly inherits all open files,
         // and would keep the lock.
-        let _ = self.0.real().map(fs4::FileExt::unlock);
+        let _ = self.0.real().map(std::fs::File::unlock);
     }
 }
 
@@ -88,7 +85,7 @@ impl Files for Os {
 
     fn lock(&mut self, name: &str) -> io::Result<Option<OsLock>> {
         let file = File::open(&self.path.join(name), Mode::Create)?;
-        let is_locked = match file.real().map(fs4::FileExt::try_lock) {
+        let is_locked = match file.real().map(std::fs::File::try_lock) {
             Ok(Ok(())) => true,
             Ok(Err(TryLockError::WouldBlock)) => false,
             Ok(Err(TryLockError::Error(source))) => return Err(source),

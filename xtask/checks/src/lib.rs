@@ -4,7 +4,6 @@ mod api;
 mod ci;
 mod metadata;
 mod package;
-mod rust_versions;
 
 use std::process::ExitCode;
 

@@ -125,12 +125,12 @@ impl Finder<'_> {
     fn deletion(&self, arm: &Arm) -> Switch {
         let is_kept = format!("!{}", condition(self.mutation));
         let end = arm.pat.span().byte_range().end;
-        match &arm.guard {
-            Some((_, guard)) => {
-                let range = guard.span().byte_range();
+        match &arm.pat {
+            syn::Pat::Guard(guarded) => {
+                let range = guarded.guard.span().byte_range();
                 Switch { range, before: format!("{is_kept} && ("), after: ")" }
             }
-            None => Switch { range: end..end, before: format!(" if {is_kept}"), after: "" },
+            _ => Switch { range: end..end, before: format!(" if {is_kept}"), after: "" },
         }
     }
 }

@@ -245,7 +245,7 @@ impl Serving {
         &self,
         add: impl FnMut() -> Result<T, E> + Send + 'static,
     ) -> Result<(), Failure> {
-        let joined_in = Some(&*self.data).filter(|_| !self.join.is_empty());
+        let joined_in = (!self.join.is_empty()).then_some(&*self.data);
         Ok(Promotion::new(self.id, joined_in).start(add)?)
     }
 
@@ -378,8 +378,7 @@ fn collect_metrics() -> Result<(PrometheusHandle, Upkeep), Failure> {
     let handle = recorder.handle();
     // Simulated processes would share the global recorder.
     if !platform::is_simulated() {
-        let installed = metrics::set_global_recorder(recorder);
-        let installed = installed.map_err(|error| io::Error::other(error.to_string()));
+        let installed = platform::metrics::install(recorder).map_err(io::Error::other);
         installed.map_err(Failure::system("collect metrics"))?;
     }
     let (end, ended) = crossbeam_channel::bounded::<()>(1);

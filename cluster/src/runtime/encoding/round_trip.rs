@@ -1,15 +1,15 @@
 //! Checks that a value can be decoded after it has been encoded.
 
 use std::any::type_name;
+use std::convert::Infallible;
 
-use postcard::Error;
 use postcard::ser_flavors::{Flavor, Size};
 use rustc_hash::FxHashSet;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::strict::Shape;
-use super::{append, write};
+use super::{Undecodable, encode, write};
 
 /// The maximum number of cached shapes. Values of any further shape are decoded on every check.
 const SHAPES_MAX: usize = 4096;
@@ -56,23 +56,23 @@ impl Readable {
 /// # Errors
 /// If the round trip fails, returns a message that names the type and the likely cause.
 pub fn round_trip<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), String> {
-    let fails = |cause| {
+    let fails = |cause: &dyn std::fmt::Display| {
         let name = type_name::<T>();
         Err(format!("a value of type `{name}` could not be read back once written: {cause}"))
     };
     let mut bytes = Vec::new();
-    if let Err(error) = append(value, &mut bytes) {
-        return fails(of_writer(&error));
+    if let Err(error) = encode(value, &mut bytes) {
+        return fails(&error);
     }
-    let again: T = match postcard::take_from_bytes(&bytes) {
+    let again: T = match postcard::take_from_bytes(&bytes).map_err(Undecodable::from) {
         Ok((again, [])) => again,
-        Ok(_) => return fails(MISREAD),
-        Err(error) => return fails(of_reader(&error)),
+        Ok(_) | Err(Undecodable::Short | Undecodable::Malformed) => return fails(&MISREAD),
+        Err(error) => return fails(&error),
     };
     // Compare lengths rather than bytes, because the iteration order of a `HashMap` varies.
     match write(&again, Size::default()) {
         Ok((len, _)) if len == bytes.len() => Ok(()),
-        _ => fails(MISREAD),
+        _ => fails(&MISREAD),
     }
 }
 
@@ -89,42 +89,24 @@ pub fn unreadable<T>() -> String {
 const MISREAD: &str =
     "its reader expects something else (`skip_serializing`, `skip_deserializing`)";
 
-/// Returns the likely cause of an encoding error.
-fn of_writer(error: &Error) -> &'static str {
-    match error {
-        Error::WontImplement => "it leaves a field out (`skip_serializing_if`)",
-        Error::SerializeSeqLengthUnknown => "its length is not known in advance (`flatten`)",
-        _ => "its `Serialize` fails",
-    }
-}
-
-/// Returns the likely cause of a decoding error.
-fn of_reader(error: &Error) -> &'static str {
-    match error {
-        Error::WontImplement => {
-            "its reader expects names (`untagged`, `tag`, `flatten`, `serde_json::Value`)"
-        }
-        Error::SerdeDeCustom => "its `Deserialize` refuses it",
-        _ => MISREAD,
-    }
-}
-
 struct Discard;
 
 impl Flavor for Discard {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, _: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, _: u8) -> Result<(), Infallible> {
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, _: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, _: &[u8]) -> Result<(), Infallible> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

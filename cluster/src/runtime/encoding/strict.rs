@@ -1,12 +1,20 @@
 //! A serializer that rejects structs with skipped fields, and computes the shape of a value.
 
-use postcard::Error;
+use std::convert::Infallible;
+
 use postcard::ser_flavors::Flavor;
 use serde::ser::{self, Serialize, Serializer};
 
+use super::EncodeError as Error;
+
+/// A destination that accepts any number of bytes.
+pub(super) trait Output: Flavor<PushError = Infallible, FinalizeError = Infallible> {}
+
+impl<F: Flavor<PushError = Infallible, FinalizeError = Infallible>> Output for F {}
+
 /// Produces the same bytes as postcard, but rejects a struct that skips a field. The format has no field names, so the
 /// reader would mistake the next field for the skipped field.
-pub(super) struct Strict<'a, F: Flavor> {
+pub(super) struct Strict<'a, F: Output> {
     pub(super) to: &'a mut postcard::Serializer<F>,
     /// The shape of the value so far. Values with the same type and shape are decoded by the same steps.
     pub(super) shape: &'a mut Shape,
@@ -37,7 +45,7 @@ impl Shape {
     }
 }
 
-impl<F: Flavor> Strict<'_, F> {
+impl<F: Output> Strict<'_, F> {
     #[inline]
     fn variant(
         &mut self,
@@ -46,7 +54,7 @@ impl<F: Flavor> Strict<'_, F> {
         variant: &'static str,
     ) -> Result<(), Error> {
         self.shape.add(Shape::VARIANT + u64::from(index));
-        self.to.serialize_unit_variant(name, index, variant)
+        Ok(self.to.serialize_unit_variant(name, index, variant)?)
     }
 }
 
@@ -56,13 +64,13 @@ macro_rules! plain {
         $(
             #[inline]
             fn $method(self, $($value: $kind),*) -> Result<(), Error> {
-                self.to.$method($($value),*)
+                Ok(self.to.$method($($value),*)?)
             }
         )*
     };
 }
 
-impl<F: Flavor> Serializer for Strict<'_, F> {
+impl<F: Output> Serializer for Strict<'_, F> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -102,7 +110,7 @@ impl<F: Flavor> Serializer for Strict<'_, F> {
     #[inline]
     fn serialize_none(self) -> Result<(), Error> {
         self.shape.add(Shape::NONE);
-        self.to.serialize_none()
+        Ok(self.to.serialize_none()?)
     }
 
     #[inline]
@@ -198,7 +206,7 @@ impl<F: Flavor> Serializer for Strict<'_, F> {
 
     #[inline]
     fn collect_str<T: ?Sized + std::fmt::Display>(self, value: &T) -> Result<(), Error> {
-        self.to.collect_str(value)
+        Ok(self.to.collect_str(value)?)
     }
 }
 
@@ -206,7 +214,7 @@ impl<F: Flavor> Serializer for Strict<'_, F> {
 macro_rules! compound {
     ($($kind:ident { $($method:ident($($key:ident)?);)* } $(but $skip:ident)? $(then $end:ident)?;)*) => {
         $(
-            impl<F: Flavor> ser::$kind for Strict<'_, F> {
+            impl<F: Output> ser::$kind for Strict<'_, F> {
                 type Ok = ();
                 type Error = Error;
 
@@ -224,7 +232,7 @@ macro_rules! compound {
 
                 $(
                     fn $skip(&mut self, _key: &'static str) -> Result<(), Error> {
-                        Err(Error::WontImplement)
+                        Err(Error::SkippedField)
                     }
                 )?
 

@@ -338,9 +338,9 @@ fn check<R: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), String> {
 }
 
 /// Appends the version byte and the encoded `record` to `bytes`.
-fn encode(record: &impl Serialize, bytes: &mut Vec<u8>) -> postcard::Result<()> {
+fn encode(record: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), encoding::EncodeError> {
     bytes.push(VERSION);
-    encoding::append(record, bytes)
+    encoding::encode(record, bytes)
 }
 
 fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, String> {

@@ -60,7 +60,7 @@ async fn attempt(
         }
         #[cfg(feature = "etcd")]
         "etcd" => Arc::new(super::etcd::Etcd::open(url, options).await?),
-        #[cfg(feature = "kubernetes-unpinned")]
+        #[cfg(feature = "kubernetes-unpinned-0_29")]
         "kubernetes" => Arc::new(super::kubernetes::Kubernetes::open(url).await?),
         #[cfg(feature = "postgres")]
         "postgres" => Arc::new(super::postgres::Postgres::open(url, options).await?),

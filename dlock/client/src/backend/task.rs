@@ -23,7 +23,7 @@ pub(crate) fn after(span: Duration) -> Instant {
 }
 
 /// Returns a random value for [`Backend::channel`](super::Backend::channel).
-#[cfg(any(feature = "postgres", feature = "etcd", feature = "kubernetes-unpinned"))]
+#[cfg(any(feature = "postgres", feature = "etcd", feature = "kubernetes-unpinned-0_29"))]
 pub(super) fn random_channel() -> std::num::NonZeroU8 {
     std::num::NonZeroU8::MIN.saturating_add(random_id() as u8)
 }

@@ -22,7 +22,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
 }
 
 /// Installs [`provider`] for the process, unless it has one. `kube` and `tonic` accept no other.
-#[cfg(any(feature = "etcd", feature = "kubernetes-unpinned"))]
+#[cfg(any(feature = "etcd", feature = "kubernetes-unpinned-0_29"))]
 pub(super) fn install_provider() {
     let _ = Arc::unwrap_or_clone(provider()).install_default();
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use metrics::{counter, gauge, histogram};
+use platform::metrics::{counter, gauge, histogram};
 use tracing::{debug, trace, warn};
 
 use crate::FencingToken;
@@ -36,11 +36,11 @@ pub(super) fn acquisition(
 }
 
 pub(super) fn hold_started() {
-    gauge!("dlock_client_holds").increment(1);
+    gauge!("dlock_client_holds").increment(1.0);
 }
 
 pub(super) fn hold_ended(locks: &[String], loss: Option<&Error>) {
-    gauge!("dlock_client_holds").decrement(1);
+    gauge!("dlock_client_holds").decrement(1.0);
     counter!("dlock_client_losses_total").increment(loss.is_some().into());
     match loss {
         Some(error) => warn!(target: TARGET, ?locks, %error, "lock lost"),

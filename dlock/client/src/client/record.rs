@@ -127,7 +127,7 @@ impl Record {
     pub(super) fn decode(name: &str, stored: &Stored) -> Result<Self, Error> {
         let record = match stored.bytes.split_first() {
             None => Some(Self::default()),
-            Some((&FORMAT, body)) => Self::decode_body(body).ok(),
+            Some((&FORMAT, body)) => Self::decode_body(body),
             Some(_) => None,
         };
         let mut record = record.ok_or_else(|| {
@@ -139,10 +139,11 @@ impl Record {
         Ok(record)
     }
 
-    fn decode_body(body: &[u8]) -> postcard::Result<Self> {
-        let (mut record, rest): (Self, _) = postcard::take_from_bytes(body)?;
+    fn decode_body(body: &[u8]) -> Option<Self> {
+        let (mut record, rest): (Self, _) = postcard::take_from_bytes(body).ok()?;
         if !rest.is_empty() {
-            let (timers, channels): (BTreeMap<u64, u64>, _) = postcard::take_from_bytes(rest)?;
+            let (timers, channels): (BTreeMap<u64, u64>, _) =
+                postcard::take_from_bytes(rest).ok()?;
             for (entry, &channel) in record.entries.iter_mut().zip(channels) {
                 entry.channel = NonZeroU8::new(channel);
             }
@@ -150,7 +151,7 @@ impl Record {
                 holder.delay_timer = timers.get(&holder.ticket).copied();
             }
         }
-        Ok(record)
+        Some(record)
     }
 
     /// Returns the stored form, which is empty if the record can be deleted.
@@ -164,10 +165,10 @@ impl Record {
             BTreeMap::from_iter(self.holders().filter_map(|it| Some((it.ticket, it.delay_timer?))));
         let has_channels = self.entries.iter().any(|it| it.channel.is_some());
         let encoded = match timers.is_empty() && !has_channels {
-            true => postcard::to_extend(self, bytes),
-            false => postcard::to_extend(&(self, timers), bytes),
+            true => postcard::to_extend(self, &mut bytes),
+            false => postcard::to_extend(&(self, timers), &mut bytes),
         };
-        let mut bytes = encoded.expect("a record can be encoded in memory");
+        encoded.expect("a record can be encoded in memory");
         if has_channels {
             bytes.extend(self.entries.iter().map(|it| it.channel.map_or(0, NonZeroU8::get)));
         }

@@ -22,9 +22,9 @@ where
         sim.submit(node, acquire(&name, &step.to_string(), 20 * SECOND).into());
         let until = sim.now() + SECOND / 20;
         while let Some(completion) = sim.poll(until) {
-            bytes = postcard::to_extend(&completion.outcome, bytes).unwrap();
+            postcard::to_extend(&completion.outcome, &mut bytes).unwrap();
         }
-        bytes = postcard::to_extend(sim.durable(node), bytes).unwrap();
+        postcard::to_extend(sim.durable(node), &mut bytes).unwrap();
     }
     let gauges = sim.node(nodes[0]).unwrap().gauges();
     assert!(gauges.iter().any(|&(name, count)| name == "snapshots taken" && count > 0));
@@ -50,7 +50,7 @@ fn encodings_of_updates_and_snapshots_are_stable() {
     ] {
         let command =
             ServiceCommand { at: LogTime::from_nanos(5), action: Extended::Extension(update) };
-        assert_eq!(postcard::to_allocvec(&command).unwrap(), [&[5, 127], encoding].concat());
+        assert_eq!(postcard::to_vec(&command).unwrap(), [&[5, 127], encoding].concat());
         state.apply(LogIndex::ZERO, &command);
     }
     let (table, records, sessions) =

@@ -83,7 +83,8 @@ pub(super) async fn reached(addr: SocketAddr) {
 /// Serializes `message` with a length prefix.
 fn framed(message: &impl Serialize) -> Vec<u8> {
     const HEAD: usize = size_of::<u32>();
-    let mut frame = postcard::to_extend(message, vec![0; HEAD]).expect("messages serialize");
+    let mut frame = vec![0; HEAD];
+    postcard::to_extend(message, &mut frame).expect("messages serialize");
     let len = u32::try_from(frame.len() - HEAD).expect("the log limits the frame size");
     frame[..HEAD].copy_from_slice(&len.to_le_bytes());
     frame

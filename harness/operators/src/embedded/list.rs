@@ -107,7 +107,7 @@ impl DurableMachine for StoredList {
     fn commit(&mut self, applied: &AppliedState) -> Result<(), MachineError> {
         let draft = self.directory.join("list.new");
         let file = File::open(&draft, Mode::Truncate)?;
-        file.write_at(0, &postcard::to_stdvec(&(&self.list, applied.index, &applied.metadata))?)?;
+        file.write_at(0, &postcard::to_vec(&(&self.list, applied.index, &applied.metadata))?)?;
         file.sync()?;
         fs::rename(&draft, &self.directory.join("list"))?;
         self.applied = Some(applied.clone());
@@ -120,7 +120,7 @@ impl DurableMachine for StoredList {
     }
 
     fn snapshot(&mut self) -> Result<Box<dyn Read + Send>, MachineError> {
-        Ok(Box::new(Cursor::new(postcard::to_stdvec(&self.list)?)))
+        Ok(Box::new(Cursor::new(postcard::to_vec(&self.list)?)))
     }
 
     fn receive(&mut self, offset: u64, bytes: &[u8]) -> Result<(), MachineError> {

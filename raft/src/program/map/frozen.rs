@@ -85,8 +85,7 @@ impl Frozen {
 }
 
 fn put(bytes: &mut Vec<u8>, value: &impl Serialize) {
-    let all = std::mem::take(bytes);
-    *bytes = postcard::to_extend(value, all).expect("numbers and bytes are serializable");
+    postcard::to_extend(value, bytes).expect("numbers and bytes are serializable");
 }
 
 impl Snapshot<Map> for Frozen {
@@ -103,13 +102,12 @@ impl Snapshot<Map> for Frozen {
     }
 
     fn restore(map: &mut Map, bytes: &[u8]) -> Result<(), Unreadable> {
-        let unreadable = |error: postcard::Error| Unreadable(error.to_string());
         let (Stored { now, held, deadlines }, rest) =
-            postcard::take_from_bytes(bytes).map_err(unreadable)?;
+            cluster::encoding::read_prefix(bytes).map_err(Unreadable)?;
         let (touched, rest) = Touched::read(rest)?;
         let (rewound, rest) = match rest {
             [] => (0, rest),
-            rest => postcard::take_from_bytes(rest).map_err(unreadable)?,
+            rest => cluster::encoding::read_prefix(rest).map_err(Unreadable)?,
         };
         if !rest.is_empty() {
             return Err(Unreadable(format!("{} unexpected trailing bytes", rest.len())));

@@ -130,9 +130,9 @@ mod tests {
     #[test]
     fn pair_is_serialized_as_key_and_value() {
         let (key, value) = (Bytes::from_static(b"sky"), Bytes::from_static(b"blue"));
-        let written = postcard::to_allocvec(&(&key, &value)).expect("serialization succeeds");
+        let written = postcard::to_vec(&(&key, &value)).expect("serialization succeeds");
         let pair = Pair::lasting(&key, &value, Some(7));
-        assert_eq!(postcard::to_allocvec(&pair).expect("serialization succeeds"), written);
+        assert_eq!(postcard::to_vec(&pair).expect("serialization succeeds"), written);
         let read: Pair = postcard::from_bytes(&written).expect("the encoding is valid");
         assert_eq!(read, Pair::new(&key, &value));
     }

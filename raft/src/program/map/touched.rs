@@ -62,7 +62,7 @@ impl Touched {
         let touched = self.stripes.iter().enumerate().filter(|(_, place)| **place > 0);
         let stripes = touched.map(|(stripe, &place)| (stripe as u16, place)).collect();
         let stored = Stored { latest: self.latest, stripes };
-        postcard::to_allocvec(&stored).expect("numbers are serializable")
+        postcard::to_vec(&stored).expect("numbers are serializable")
     }
 
     /// Deserializes a value from the start of `bytes`, and returns it with the remaining bytes.
@@ -70,8 +70,7 @@ impl Touched {
         if bytes.is_empty() {
             return Ok((Self::default(), bytes));
         }
-        let unreadable = |error: postcard::Error| Unreadable(error.to_string());
-        let (stored, rest) = postcard::take_from_bytes::<Stored>(bytes).map_err(unreadable)?;
+        let (stored, rest) = cluster::encoding::read_prefix::<Stored>(bytes).map_err(Unreadable)?;
         let mut stripes = vec![0; if stored.stripes.is_empty() { 0 } else { STRIPES }];
         stored.stripes.iter().for_each(|&(stripe, place)| stripes[usize::from(stripe)] = place);
         Ok((Self { latest: stored.latest, stripes }, rest))

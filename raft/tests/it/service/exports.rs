@@ -20,7 +20,7 @@ enum Transfer {
 }
 
 fn convert<T: DeserializeOwned>(message: &impl Serialize) -> Option<T> {
-    postcard::from_bytes(&postcard::to_allocvec(message).unwrap()).ok()
+    postcard::from_bytes(&postcard::to_vec(message).unwrap()).ok()
 }
 
 #[test]

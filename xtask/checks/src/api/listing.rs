@@ -137,7 +137,7 @@ pub(super) fn of(
 ) -> anyhow::Result<Listing> {
     for format in documents.iter().map(|document| &document["format_version"]) {
         let is_known = format.as_u64() >= Some(FORMAT_MIN);
-        ensure!(is_known, "rustdoc writes JSON of version {format}; use Rust 1.95 or later");
+        ensure!(is_known, "rustdoc writes JSON of version {format}; use Rust 1.100 or later");
     }
     let is_name = |rest: &str| !rest.starts_with("is ") && rest != "re-exported";
     let names =

@@ -5,7 +5,6 @@ use launcher::{cargo, step};
 
 use super::builds::{Builds, command, installed};
 use crate::metadata::PATTERNS;
-use crate::rust_versions;
 
 /// The playground's JavaScript that has type annotations.
 const PANELS: &str = "harness/teaching/src/play/page/panels";
@@ -84,8 +83,7 @@ pub(super) fn dependencies(_: &Builds) -> anyhow::Result<()> {
         "cargo-deny",
         deny.args(["--workspace", "--locked", "check", "licenses", "sources", "bans"]),
     )?;
-    client_stands_alone()?;
-    rust_versions::check()
+    client_stands_alone()
 }
 
 /// Fails if a lock on an outside engine would compile `cluster`, on which `raft` depends too.

@@ -45,7 +45,7 @@ pub(super) const DEFAULT: &[Step] = &[
     },
     Step {
         name: "dependencies",
-        summary: "licences, sources, duplicates and Rust versions",
+        summary: "licences, sources and duplicates",
         kind: Kind::Static,
         needs: &[],
         run: lints::dependencies,
@@ -117,13 +117,6 @@ pub(super) const FULL: &[Step] = &[
         kind: Kind::Static,
         needs: &[],
         run: lints::features,
-    },
-    Step {
-        name: "oldest-rust",
-        summary: "cargo check with the oldest supported Rust",
-        kind: Kind::Static,
-        needs: &[],
-        run: platforms::oldest_rust,
     },
     Step {
         name: "macos",

@@ -237,7 +237,7 @@ impl Reception {
             Kind::Request => self.inbox.request(session, frame),
             Kind::RosterChange => {
                 // A node that joined would spread the roster of a recovery that may yet be refused.
-                let tasks = Some(&self.roster_tasks).filter(|_| !self.is_checking_start());
+                let tasks = (!self.is_checking_start()).then_some(&self.roster_tasks);
                 session.change_roster(self.inbox.gate(), tasks, frame)
             }
             Kind::GaugesRequest => {

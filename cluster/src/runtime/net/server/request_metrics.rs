@@ -3,10 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use metrics::{
-    Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram,
-    gauge, histogram,
-};
+use platform::metrics::{Counter, Gauge, Histogram, counter, describe, gauge, histogram};
 
 use crate::{NoAnswer, Node, NodeId, ReplyTo, Sink};
 
@@ -28,9 +25,11 @@ struct Timed<N: Node> {
 
 impl RequestMetrics {
     pub(crate) fn register(node: NodeId) -> Self {
-        describe_counter!("cluster_requests_total", "Requests that have ended, by outcome");
-        describe_gauge!("cluster_requests_in_flight", "Requests that wait for a response");
-        describe_histogram!("cluster_request_seconds", "Time from a request to its answer");
+        describe! {
+            describe_counter!("cluster_requests_total", "Requests that have ended, by outcome");
+            describe_gauge!("cluster_requests_in_flight", "Requests that wait for a response");
+            describe_histogram!("cluster_request_seconds", "Time from a request to its answer");
+        }
         let node = || node.to_string();
         let of =
             |outcome| counter!("cluster_requests_total", "node" => node(), "outcome" => outcome);
@@ -49,7 +48,7 @@ impl RequestMetrics {
         self: &Arc<Self>,
         reply: ReplyTo<N::Response>,
     ) -> ReplyTo<N::Response> {
-        self.in_flight.increment(1);
+        self.in_flight.increment(1.0);
         let (metrics, received) = (Arc::clone(self), platform::now());
         reply.through(|sink| Arc::new(Timed::<N> { sink, metrics, received }))
     }
@@ -63,7 +62,7 @@ impl RequestMetrics {
 impl<N: Node> Sink<N::Response> for Timed<N> {
     fn complete(self: Arc<Self>, tag: u64, outcome: Result<N::Response, NoAnswer>) {
         let metrics = &self.metrics;
-        metrics.in_flight.decrement(1);
+        metrics.in_flight.decrement(1.0);
         match &outcome {
             Ok(response) if N::redirect(response).is_some() => metrics.redirected.increment(1),
             Ok(_) => {

@@ -43,7 +43,7 @@ impl Budget {
     /// exceeded.
     fn add(&self, bytes: usize) -> bool {
         let fits = |taken: usize| taken.checked_add(bytes).filter(|sum| *sum <= self.max);
-        if self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_err() {
+        if self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_err() {
             return false;
         }
         let added = self.whole.as_ref().is_none_or(|whole| whole.add(bytes));

@@ -93,7 +93,7 @@ pub(crate) enum Unsendable {
     #[error("a body of {bytes} bytes, where {limit} is the limit")]
     TooLong { bytes: usize, limit: usize },
     #[error("the value cannot be encoded: {0}")]
-    Shapeless(postcard::Error),
+    Shapeless(encoding::EncodeError),
 }
 
 impl Unsendable {
@@ -121,7 +121,7 @@ pub(crate) fn append(
     body_max: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), Unsendable> {
-    append_with(kind, body_max, out, |body| encoding::append_within(body_max, value, body))
+    append_with(kind, body_max, out, |body| encoding::encode_within(body_max, value, body))
 }
 
 /// Appends a refusal frame. In every protocol version, the body is a reason byte followed by human-readable text.
@@ -160,7 +160,7 @@ fn append_with(
     kind: Kind,
     body_max: usize,
     out: &mut Vec<u8>,
-    write: impl FnOnce(&mut Vec<u8>) -> postcard::Result<usize>,
+    write: impl FnOnce(&mut Vec<u8>) -> Result<usize, encoding::EncodeError>,
 ) -> Result<(), Unsendable> {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER]);

@@ -197,7 +197,7 @@ impl Records {
 }
 
 fn encode(batch: &Batch<'_>) -> Vec<u8> {
-    let body = postcard::to_allocvec(batch).expect("a batch can be encoded in memory");
+    let body = postcard::to_vec(batch).expect("a batch can be encoded in memory");
     let length = (body.len() as u64).to_le_bytes();
     [&length[..], &checksum(&length), &checksum(&body), &body].concat()
 }

@@ -25,7 +25,7 @@ pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
 
 pub(super) fn lock_directory(path: &Path) -> io::Result<File> {
     let file = File::options().write(true).create(true).truncate(false).open(path.join("lock"))?;
-    fs4::FileExt::lock(&file)?;
+    file.lock()?;
     Ok(file)
 }
 

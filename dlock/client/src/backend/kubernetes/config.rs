@@ -68,7 +68,7 @@ fn is_exempt(server: &http::Uri) -> bool {
         || Matcher::builder()
             .all("http://proxy")
             .no(entries.join(","))
-            .build()
+            .build_lossy()
             .intercept(server)
             .is_none()
 }

@@ -56,17 +56,17 @@ impl Verifier {
 
     /// Returns `true` if a named authority is `certificate`, or has signed it as version 1.
     fn vouches_for(&self, certificate: &Certificate, now: UnixTime) -> bool {
-        let body = &certificate.tbs_certificate;
+        let body = certificate.tbs_certificate();
         let has_signed = |authority: &Certificate| {
-            let own = &authority.tbs_certificate;
-            let may_sign = match own.get::<BasicConstraints>().ok()? {
+            let own = authority.tbs_certificate();
+            let may_sign = match own.get_extension::<BasicConstraints>().ok()? {
                 Some((_, constraints)) => constraints.ca,
-                None => own.subject == own.issuer,
+                None => own.subject() == own.issuer(),
             };
-            let (message, signature) = (body.to_der().ok()?, certificate.signature.as_bytes()?);
+            let (message, signature) = (body.to_der().ok()?, certificate.signature().as_bytes()?);
             Some(
                 may_sign
-                    && own.subject == body.issuer
+                    && own.subject() == body.issuer()
                     && is_signed(
                         &key_of(authority).ok()?,
                         self.algorithms.all,
@@ -75,12 +75,12 @@ impl Verifier {
                     ),
             )
         };
-        let validity = body.validity.not_before.to_unix_duration().as_secs()
-            ..=body.validity.not_after.to_unix_duration().as_secs();
+        let validity = body.validity().not_before.to_unix_duration().as_secs()
+            ..=body.validity().not_after.to_unix_duration().as_secs();
         let mut authorities = self.named.iter().flatten().filter_map(|it| parse(it).ok());
         validity.contains(&now.as_secs())
             && authorities.any(|it| {
-                it == *certificate || body.version == Version::V1 && has_signed(&it) == Some(true)
+                it == *certificate || body.version() == Version::V1 && has_signed(&it) == Some(true)
             })
     }
 }
@@ -166,7 +166,7 @@ fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, Error> {
 }
 
 fn key_of(certificate: &Certificate) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
-    let key = certificate.tbs_certificate.subject_public_key_info.to_der();
+    let key = certificate.tbs_certificate().subject_public_key_info().to_der();
     Ok(key.or(Err(CertificateError::BadEncoding))?.into())
 }
 
@@ -187,17 +187,17 @@ fn is_signed(
 }
 
 fn is_unconstrained(authority: &CertificateDer<'_>) -> bool {
-    parse(authority).is_ok_and(|it| matches!(it.tbs_certificate.get::<NameConstraints>(), Ok(None)))
+    parse(authority)
+        .is_ok_and(|it| matches!(it.tbs_certificate().get_extension::<NameConstraints>(), Ok(None)))
 }
 
 fn has_only_common_name(certificate: &Certificate, name: &ServerName<'_>) -> bool {
-    let (body, host) = (&certificate.tbs_certificate, name.to_str());
-    let common =
-        body.subject.0.iter().flat_map(|part| part.0.iter()).find(|it| it.oid == COMMON_NAME);
+    let (body, host) = (certificate.tbs_certificate(), name.to_str());
+    let common = body.subject().iter().find(|it| it.oid == COMMON_NAME);
     let is_common = |text: &str| {
         common.is_some_and(|it| it.value.value().eq_ignore_ascii_case(text.as_bytes()))
     };
     let domain = host.split_once('.').filter(|_| matches!(name, ServerName::DnsName(_)));
-    matches!(body.get::<SubjectAltName>(), Ok(None))
+    matches!(body.get_extension::<SubjectAltName>(), Ok(None))
         && (is_common(&host) || domain.is_some_and(|(_, it)| is_common(&format!("*.{it}"))))
 }

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use postcard::ser_flavors::Size;
 
 use super::protocol::{Channel, Job, Order, Report, Returned};
 use super::sandbox::{Prelude, Sandbox};
@@ -93,8 +92,7 @@ impl Interpreter {
                 returned.unwrap_or_else(Returned::Error)
             });
             self.clean_up()?;
-            bytes += postcard::serialize_with_flavor(&result, Size::default())
-                .unwrap_or(batch_bytes_max());
+            bytes += postcard::serialized_size(&result).unwrap_or(batch_bytes_max());
             results.push(result);
             // Discarded writes stay in the view, where no other script may see them.
             if has_discarded_writes

@@ -108,7 +108,8 @@ impl Channel {
     }
 
     pub(super) fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
-        let mut bytes = postcard::to_extend(message, vec![0; 4]).map_err(invalid)?;
+        let mut bytes = vec![0; 4];
+        cluster::encoding::encode(message, &mut bytes).map_err(invalid)?;
         let length = u32::try_from(bytes.len() - 4).map_err(invalid)?;
         bytes[..4].copy_from_slice(&length.to_le_bytes());
         self.0.get_mut().write_all(&bytes)
@@ -119,7 +120,7 @@ impl Channel {
         self.0.read_exact(&mut length)?;
         let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
         self.0.read_exact(&mut bytes)?;
-        postcard::from_bytes(&bytes).map_err(invalid)
+        cluster::encoding::read(&bytes).map_err(invalid)
     }
 }
 

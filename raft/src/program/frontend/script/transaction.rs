@@ -186,8 +186,8 @@ impl Attempt<'_> {
             let number =
                 |text: &Option<Bytes>| std::str::from_utf8(text.as_ref()?).ok()?.parse().ok();
             let moment = number(&values[0]).unwrap_or(0);
-            for (key, found) in rest.iter().zip(values[1..].chunks_exact(2)) {
-                let (until, value) = (number(&found[0]), found[1].clone());
+            for (key, [until, value]) in rest.iter().zip(values[1..].as_chunks().0) {
+                let (until, value) = (number(until), value.clone());
                 self.bytes +=
                     size_of::<Loaded>() + key.len() + value.as_ref().map_or(0, Bytes::len);
                 self.watched.insert(key.clone(), moment);

@@ -227,7 +227,7 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     let roots = Arc::new(roots);
     #[allow(
         deprecated,
-        reason = "later versions of `rustls` prefer a provider with post-quantum algorithms"
+        reason = "with a second provider in the build, a program's own use of the default one would panic"
     )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier =
