@@ -202,8 +202,9 @@ impl Common {
 
     /// Removes the next message that this node has sent to itself, unless the message still waits for a sync.
     pub(crate) fn next_own_message(&mut self) -> Option<Message> {
-        while self.held.front().is_some_and(|&(needed, _)| needed <= self.durable) {
-            self.inbox.extend(self.held.pop_front().map(|(_, message)| message));
+        while let Some((_, message)) = self.held.pop_front_if(|(needed, _)| *needed <= self.durable)
+        {
+            self.inbox.push_back(message);
         }
         self.inbox.pop_front()
     }

@@ -383,7 +383,9 @@ pub fn converged<'a>(replicas: impl IntoIterator<Item = &'a Replica>) -> Result<
                 entries.push((node, other.entry(&key)));
             }
             let is_deleted = entries.iter().all(|(_, entry)| entry.value.is_none());
-            if entries.windows(2).any(|pair| !is_same(&pair[0].1, &pair[1].1)) && !is_deleted {
+            if entries.array_windows().any(|[first, next]| !is_same(&first.1, &next.1))
+                && !is_deleted
+            {
                 return Err(format!("replicas of {key} differ: {entries:?}"));
             }
         }

@@ -501,7 +501,7 @@ impl Keyspace {
     pub fn key(self, name: impl AsRef<str>) -> Key {
         let name = name.as_ref();
         match self.mark() {
-            Some(mark) => Key::marked(mark, name.strip_prefix(mark).unwrap_or(name)),
+            Some(mark) => Key::marked(mark, name.trim_prefix(mark)),
             None => name.into(),
         }
     }

@@ -361,12 +361,8 @@ impl<C> Log<C> {
 
     /// Records that the first `count` records are durable.
     pub(crate) fn synced(&mut self, count: PersistCount) {
-        while let Some(&(needed, upto)) = self.unsynced.front() {
-            if needed > count {
-                break;
-            }
+        while let Some((_, upto)) = self.unsynced.pop_front_if(|(needed, _)| *needed <= count) {
             self.durable = self.durable.max(upto);
-            self.unsynced.pop_front();
         }
     }
 

@@ -183,6 +183,8 @@ fn is_plain(options: &[&[u8]]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::integer;
 
@@ -266,7 +268,7 @@ mod tests {
         let args = |words: &[&str]| words.iter().map(|word| word.as_bytes().to_vec()).collect();
         let set = Command::Own { name: "SET", args: args(&["k", "v", "keepttl"]) };
         assert_eq!(read("set k v keepttl"), Ok(set));
-        assert!(matches!(read("set k v"), Ok(Command::Set { .. })));
+        assert_matches!(read("set k v"), Ok(Command::Set { .. }));
         assert_eq!(
             read("GETSET k v"),
             Ok(Command::Own { name: "GETSET", args: args(&["k", "v"]) })

@@ -438,6 +438,8 @@ fn named(name: &[u8]) -> Result<Vec<u8>, Reply> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Dispatches `lines` for a store that supports transactions, and returns the responses.
@@ -487,7 +489,7 @@ mod tests {
         assert!(dispatcher.queue.as_ref().is_some_and(|queue| queue.commands.is_empty()));
         assert!(format!("{:?}", heard(&mut dispatcher, &["EXEC"])).contains("EXECABORT"));
         let again = heard(&mut dispatcher, &["MULTI", &set, &set, "EXEC"]).pop();
-        assert!(matches!(again, Some(Response::Executed(..))));
+        assert_matches!(again, Some(Response::Executed(..)));
     }
 
     #[test]
@@ -496,7 +498,7 @@ mod tests {
         let mut watch =
             |byte| dispatcher.watched(vec![vec![byte; TRANSACTION_MAX / 3]], Reply::Integer(1));
         assert_eq!([0, 0, 0, 1].map(&mut watch), [const { Reply::Ok }; 4]);
-        assert!(matches!(watch(2), Reply::Error(why) if why.contains("transaction too large")));
+        assert_matches!(watch(2), Reply::Error(why) if why.contains("transaction too large"));
         assert!(format!("{:?}", heard(&mut dispatcher, &["MULTI", "EXEC"])).contains("EXECABORT"));
     }
 

@@ -149,7 +149,7 @@ impl Options {
 
 /// Parses `word` as an integer in Redis's strict format, which allows no `+` sign, leading zeros or whitespace.
 pub fn integer(word: &[u8]) -> Option<i64> {
-    let digits = word.strip_prefix(b"-").unwrap_or(word);
+    let digits = word.trim_prefix(b"-");
     let is_plain = word == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
     std::str::from_utf8(word).ok().filter(|_| is_plain)?.parse().ok()
 }

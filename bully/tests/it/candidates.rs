@@ -1,5 +1,6 @@
 //! Tests of `Candidate` on threads.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -111,7 +112,7 @@ fn shutdown_of_the_cluster_ends_all_calls() {
     cluster.shutdown();
     wait(guard.lost());
     wait(watching);
-    assert!(matches!(wait(running), Err(CandidateError::NoAnswer(_))));
+    assert_matches!(wait(running), Err(CandidateError::NoAnswer(_)));
 }
 
 #[cfg(feature = "stream")]

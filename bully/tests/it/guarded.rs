@@ -1,5 +1,6 @@
 //! Tests of guarded mode. Each test runs a single failure scenario over many seeds.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bully::{Answer, Config, Error, Request};
@@ -38,7 +39,7 @@ fn every_node_reports_the_leader() {
         let epoch = run.epoch_of(5);
         assert!(epoch > Epoch::ZERO);
         let led = run.ask(n(5), Request::Lead);
-        assert!(matches!(led, Ok(Answer::Leading { epoch: led, .. }) if led == epoch), "{led:?}");
+        assert_matches!(led, Ok(Answer::Leading { epoch: led, .. }) if led == epoch);
         let refusal = Err(Error::NotLeader { leader: Some(n(5)) });
         assert_eq!(run.ask(n(2), Request::Lead), refusal);
         assert_eq!(run.ask(n(2), Request::Resign), refusal);

@@ -1,5 +1,6 @@
 //! Tests of when a single node campaigns, and of what it counts.
 
+use std::assert_matches;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -109,7 +110,7 @@ fn former_leader_waits_according_to_why_it_stepped_down() {
     resigned.now += TIMEOUT * REST_TIMEOUTS - millis(1);
     assert_eq!(resigned.replies(1, election()), []);
     resigned.now += millis(1);
-    assert!(matches!(resigned.replies(1, election())[0], Message::Answer { .. }));
+    assert_matches!(resigned.replies(1, election())[0], Message::Answer { .. });
     assert_eq!(counts(&resigned), [1, 0, 0]);
 
     let (mut solo, epoch) = (after(&[]), e(1));

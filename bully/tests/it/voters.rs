@@ -1,5 +1,6 @@
 //! Tests of changing the voters. The failure suite has drills with random faults.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bully::VoterRequest::{Add, Remove};
@@ -81,7 +82,7 @@ fn change_that_needs_a_stopped_node_is_refused_and_leaves_the_released_records()
     assert_eq!(ask(&mut sim, Add(n(4))), VoterReply::Unreachable(vec![n(1), n(4)]));
     assert_eq!(ask(&mut sim, Remove(n(2))), VoterReply::Unreachable(vec![n(1)]));
     assert_eq!(voters(ask(&mut sim, Remove(n(9)))), [1, 2, 3]);
-    assert!(matches!(sim.durable(n(3)), [.., Extended::Released(_)]));
+    assert_matches!(sim.durable(n(3)), [.., Extended::Released(_)]);
 }
 
 #[test]

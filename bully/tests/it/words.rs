@@ -1,5 +1,6 @@
 //! Message-level tests of a single node: its replies, the messages that it drops, and the records that it persists.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bully::{Answer, Bully, Config, Error, Event, Message, Record, Request, Round, View};
@@ -397,7 +398,7 @@ fn higher_node_challenges_only_after_replies_from_a_majority_including_the_leade
         assert_eq!(solo.replies(voter, bound), [], "n3 itself has not answered");
     }
     let challenges = solo.replies(3, canvassed(View::Leads { epoch: e(1) }));
-    assert!(matches!(challenges[..], [Message::Challenge { epoch, .. }] if epoch == e(1)));
+    assert_matches!(challenges[..], [Message::Challenge { epoch, .. }] if epoch == e(1));
     // The challenger follows n3 until n3 steps down. It then requests votes and forwards the release.
     assert_eq!(solo.known_leader(), Some(n(3)));
     let asked = solo.replies(3, Message::Release { epoch: e(1), successor: Some(n(5)) });

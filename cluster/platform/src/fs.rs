@@ -235,7 +235,7 @@ pub fn read_to_string(path: &Path, max: u64) -> io::Result<String> {
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     for directory in path.ancestors() {
-        if directory.as_os_str().is_empty() || is_dir(directory)? {
+        if directory.is_empty() || is_dir(directory)? {
             break;
         }
         missing.push(directory);
@@ -350,7 +350,7 @@ pub fn restrict_to_owner(path: &Path) {
 
 /// Returns the directory that contains `path`, which is `.` for a bare name.
 pub fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|parent| !parent.is_empty()).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]

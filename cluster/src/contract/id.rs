@@ -19,7 +19,7 @@ impl std::str::FromStr for NodeId {
 
     fn from_str(text: &str) -> Result<Self, InvalidConfig> {
         let text = text.trim();
-        let number = text.strip_prefix(['n', 'N']).unwrap_or(text).parse();
+        let number = text.trim_prefix(['n', 'N']).parse();
         let expected = "a node's number, such as 1";
         number.map(Self).map_err(|_| InvalidConfig::new("id", format_args!("{text:?}"), expected))
     }

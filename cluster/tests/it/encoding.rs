@@ -42,6 +42,24 @@ fn failed_round_trip_names_its_cause() {
 }
 
 #[test]
+fn undecodable_bytes_are_described_in_words() {
+    let error = |bytes| encoding::read::<bool>(bytes).unwrap_err();
+    assert_eq!(error(b""), "the bytes end too early, expected a bool");
+    assert_eq!(error(b"\x02"), "a malformed number, flag or string, expected a bool");
+    assert_eq!(encoding::read_prefix(b"\x01rest"), Ok((true, &b"rest"[..])));
+}
+
+#[test]
+#[allow(deprecated)]
+fn append_keeps_its_released_errors() {
+    let append = |value| encoding::append(&value, &mut Vec::new());
+    assert_eq!(append(Unreadable::Refused(1)), Ok(()));
+    assert_eq!(append(Unreadable::Unwritten), Err(postcard_1::Error::SerdeSerCustom));
+    let flat = Unreadable::Flat { map: BTreeMap::new() };
+    assert_eq!(append(flat), Err(postcard_1::Error::SerializeSeqLengthUnknown));
+}
+
+#[test]
 fn encoding_matches_postcard_for_compact_and_formatted_values() {
     let (address, mut bytes) = (Ipv4Addr::LOCALHOST, Vec::new());
     encoding::encode(&(address, format_args!("{address}")), &mut bytes).unwrap();

@@ -1,5 +1,6 @@
 //! Tests `Journal` as a store, on a real disk and on a simulated faulty disk.
 
+use std::assert_matches;
 use std::collections::HashMap;
 
 use cluster::store::conformance::{self, Checked, Subject};
@@ -141,7 +142,7 @@ fn open_journal_cannot_be_opened_again() {
     let open = || Journal::<u8>::open(directory.path().join("log"));
     let (first, _) = open().expect("new");
     let second = open().err().expect("it is locked");
-    assert!(matches!(&second, OpenError::Failed { because } if because.contains("locked")));
+    assert_matches!(&second, OpenError::Failed { because } if because.contains("locked"));
     drop(first);
     open().expect("it is free");
 }
@@ -158,9 +159,9 @@ fn journal_syncs_implicitly_when_a_record_does_not_fit_the_current_batch() {
     }
     journal.sync().expect("the disk has no faults");
     let too_long = journal.append(vec![9; 50 << 10]).expect_err("too long");
-    assert!(matches!(&too_long, StoreError::Failed { because } if because.contains("expected")));
+    assert_matches!(&too_long, StoreError::Failed { because } if because.contains("expected"));
     let after = journal.append(vec![9]).expect_err("it failed");
-    assert!(matches!(after, StoreError::Poisoned { .. }), "{after:?}");
+    assert_matches!(after, StoreError::Poisoned { .. });
     drop(journal);
     assert_eq!(open().expect("intact").1.len(), 5);
 }
@@ -178,8 +179,8 @@ fn unencodable_record_poisons_the_journal() {
     let directory = SimDirectory::new(5);
     let open = || Journal::<Stubborn, _>::open_in(directory.clone(), small());
     let (mut journal, _) = open().expect("new");
-    assert!(matches!(journal.append(Stubborn), Err(StoreError::Failed { .. })));
-    assert!(matches!(journal.sync(), Err(StoreError::Poisoned { .. })));
+    assert_matches!(journal.append(Stubborn), Err(StoreError::Failed { .. }));
+    assert_matches!(journal.sync(), Err(StoreError::Poisoned { .. }));
     drop(journal);
     assert!(open().expect("intact").1.is_empty());
 }
@@ -198,7 +199,7 @@ fn undecodable_record_poisons_the_journal() {
     let (mut journal, _) = open().expect("new");
     let refusal = journal.append(Vague::Number(7)).expect_err("it could not be read back");
     assert!(refusal.to_string().contains("read back"), "{refusal}");
-    assert!(matches!(journal.sync(), Err(StoreError::Poisoned { .. })));
+    assert_matches!(journal.sync(), Err(StoreError::Poisoned { .. }));
     drop(journal);
     assert!(open().expect("intact").1.is_empty());
 }

@@ -1,5 +1,6 @@
 //! Tests that servers compare their settings and disk identities when they connect.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -52,7 +53,7 @@ fn only_the_node_that_differs_from_the_majority_reports_a_mismatch() {
     assert_eq!((servers[0].mismatch(), servers[2].peers().count()), (None, 0));
     assert!(servers[2].refused(Reason::Cluster) > 0);
     let failure = crate::awaiting::wait(servers[2].failed());
-    assert!(matches!(failure.cause, cluster::FailureCause::Mismatch(_)));
+    assert_matches!(failure.cause, cluster::FailureCause::Mismatch(_));
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn node_restored_from_an_outdated_disk_snapshot_is_refused_by_its_peer() {
     );
     second.shutdown();
     let again = hosts.builder(2).directory(two.path()).start();
-    assert!(matches!(again, Err(StartError::Directory(_))), "{again:?}");
+    assert_matches!(again, Err(StartError::Directory(_)));
     cluster::net::accept_old_copy(two.path()).expect("the operator insists");
     hosts.start_in(2, two.path());
 }

@@ -1,6 +1,7 @@
 //! Tests the TCP runtime against misbehaving clients and peers. The server must keep serving, stay within its memory
 //! limits, and count and explain each refusal.
 
+use std::assert_matches;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -134,7 +135,7 @@ fn check(server: &Server<Scribe>, bytes: &[u8], reason: Reason, said: &str) {
 /// Asserts that the server still serves a well-behaved client and has released all buffered bytes.
 #[track_caller]
 fn serves_on(server: &Server<Scribe>, nodes: &[(NodeId, SocketAddr)]) {
-    assert!(matches!(ask(&*remote(nodes), 1, Ask::Count), Ok(Answer::Count(_))));
+    assert_matches!(ask(&*remote(nodes), 1, Ask::Count), Ok(Answer::Count(_)));
     eventually("all buffers are released", || traffic(server, "net-waiting-bytes") == 0);
 }
 
@@ -308,7 +309,7 @@ fn client_that_never_reads_does_not_disconnect_other_clients() {
     let heard = frame(PROTOCOL, REQUEST, &[1, HEARD]);
     eventually("it is cut off", || {
         let _ = deaf.write_all(&heard);
-        assert!(matches!(ask(&*port, 1, Ask::Heard), Ok(Answer::Heard(_))));
+        assert_matches!(ask(&*port, 1, Ask::Heard), Ok(Answer::Heard(_)));
         server.refused(Reason::Overloaded) > before
     });
 }

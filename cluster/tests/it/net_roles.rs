@@ -1,5 +1,7 @@
 //! Tests the roles that servers grant to certificates.
 
+use std::assert_matches;
+
 use cluster::call::{CallError, Caller};
 use cluster::net::{Remote, RosterChange, RosterError, Server, StartError, Tls};
 use cluster::{Access, NoAnswerKind};
@@ -95,6 +97,6 @@ fn role_needs_tls_and_a_valid_name() {
         first_of(1).0.grant("ann", Access::Read),
         first_of(1).0.tls(tls).grant("CN=ann", Access::Read),
     ] {
-        assert!(matches!(builder.start(), Err(StartError::Invalid(it)) if it.field == "role"));
+        assert_matches!(builder.start(), Err(StartError::Invalid(it)) if it.field == "role");
     }
 }

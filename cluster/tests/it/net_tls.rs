@@ -1,5 +1,6 @@
 //! Tests mutual TLS: the certificates that are accepted, and the identities that they prove.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -443,7 +444,7 @@ fn a_plain_server_listens_on_loopback_only() {
         change(builder.listener(everywhere)).start()
     };
     let refused = start(|builder| builder);
-    assert!(matches!(refused, Err(StartError::Invalid(invalid)) if invalid.field == "listen"));
+    assert_matches!(refused, Err(StartError::Invalid(invalid)) if invalid.field == "listen");
     start(Builder::insecurely).expect("explicitly allowed").shutdown();
 }
 

@@ -1,5 +1,6 @@
 //! Faults, sinks and assertions for the tests of all runtimes.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -43,12 +44,12 @@ pub(crate) fn reboot(cluster: &mut impl Cluster, node: u32) {
 
 #[track_caller]
 pub(crate) fn unknown<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
-    assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(CallError::Unknown { .. }));
 }
 
 #[track_caller]
 pub(crate) fn unavailable<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
-    assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(CallError::Unavailable { .. }));
 }
 
 pub(crate) const NONE: [u64; 0] = [];

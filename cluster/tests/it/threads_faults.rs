@@ -1,5 +1,6 @@
 //! Tests host and link faults in the threaded runtime.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use cluster::threads::{Refusal, Threads};
@@ -57,7 +58,7 @@ fn node_that_rejects_its_records_stays_down() {
     assert_eq!(cluster.refusal(n(1)), None);
     reboot(&mut cluster, 1);
     assert_eq!(cluster.state(n(1)), NodeState::Down);
-    assert!(matches!(cluster.refusal(n(1)), Some(Refusal::Records(it)) if it.position == 0));
+    assert_matches!(cluster.refusal(n(1)), Some(Refusal::Records(it)) if it.position == 0);
     cluster.shutdown();
 }
 

@@ -8,7 +8,6 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use dlock::FencingToken;
-use rustix::fs::{FlockOperation, flock};
 
 pub(super) struct Results(PathBuf);
 
@@ -39,7 +38,7 @@ impl Results {
     fn lock(&self, job: usize) -> io::Result<(File, String)> {
         let path = self.0.join(job.to_string());
         let file = File::options().read(true).append(true).create(true).open(path)?;
-        flock(&file, FlockOperation::LockExclusive)?;
+        file.lock()?;
         let log = io::read_to_string(&file)?;
         Ok((file, log))
     }

@@ -7,7 +7,6 @@ use std::process::Command;
 use dlock::backend::{Stored, Write};
 use dlock::client::{ErrorKind, suite};
 use dlock::{Client, FencingToken, LockRequest};
-use rustix::fs::{FlockOperation, flock};
 use testkit::{Process, eventually};
 
 use crate::processes::{child, try_lock_in};
@@ -101,7 +100,7 @@ fn files_get_the_permissions_of_a_shared_directory() {
 fn calls_time_out_while_another_process_keeps_the_directory_locked() {
     let (directory, url) = directory();
     let (backend, blocker) = (open(&url), fs::File::open(&directory).unwrap());
-    flock(&blocker, FlockOperation::LockExclusive).unwrap();
+    blocker.lock().unwrap();
     let write = backend.write(vec![Write::new("a".into(), 0, vec![1])], Vec::new());
     fails(write, ErrorKind::Unavailable, "keeps it locked");
     drop(blocker);

@@ -16,7 +16,6 @@ use std::time::Duration;
 use engines::Process;
 use jobs::JOBS;
 use results::Results;
-use rustix::fs::{FlockOperation, flock};
 use testkit::LONG;
 
 use crate::processes::{child, child_url, report};
@@ -102,7 +101,7 @@ pub(crate) fn jobs_run_exactly_once(url: &str, crash_engine: impl FnOnce()) {
     let paused = schedulers.interrupt_after(JOBS / 10);
     // A process that is paused during a request to the `file:` backend blocks the others, so pause between requests.
     let gate = url.strip_prefix("file:").map(|path| File::open(path).unwrap());
-    gate.iter().for_each(|gate| flock(gate, FlockOperation::LockExclusive).unwrap());
+    gate.iter().for_each(|gate| gate.lock().unwrap());
     schedulers.processes[paused].0.pause();
     drop(gate);
 

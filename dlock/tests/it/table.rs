@@ -2,6 +2,7 @@
 //!
 //! Each line has the form `@time command -> outcome; change; change`. Times and durations are in milliseconds.
 
+use std::assert_matches;
 use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -407,7 +408,7 @@ fn lock_table_remembers_a_bounded_number_of_finished_acquire_attempts() {
     assert_eq!(apply("take", 1), Outcome::Answer(Err(Error::Cancelled)));
     assert_eq!(apply("take", count), Outcome::Answer(Err(Error::Cancelled)));
     let forgotten = apply("take", 0);
-    assert!(matches!(forgotten, Outcome::Answer(Ok(Reply::Acquired(_)))), "{forgotten:?}");
+    assert_matches!(forgotten, Outcome::Answer(Ok(Reply::Acquired(_))));
 }
 
 /// The restored table equals the original, including its limits and inactivity timeouts.

@@ -1,6 +1,7 @@
 //! Runs our own patterns as processes. Checks that faults injected inside a node take effect and that durable data
 //! survives.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,7 +76,7 @@ fn crash_after_effects_kills_the_process() {
     subject.inject(&Fault::CrashAfter { node, effects: 2 }).expect("it is armed");
     until("it dies", || (subject.state(node) == NodeState::Down).then_some(()));
     subject.inject(&Fault::Restart { node }).expect("it can be started");
-    assert!(matches!(subject.state(node), NodeState::Up(_)));
+    assert_matches!(subject.state(node), NodeState::Up(_));
     write(&mut *subject, 7);
 }
 
@@ -89,7 +90,7 @@ fn restart_cancels_a_scheduled_crash() {
     for value in 1..=200 {
         write(&mut *subject, value);
     }
-    assert!(matches!(subject.state(node), NodeState::Up(_)));
+    assert_matches!(subject.state(node), NodeState::Up(_));
 }
 
 /// A leader whose disk stalls is deposed, and becomes a follower once the disk recovers. A restart does not clear the

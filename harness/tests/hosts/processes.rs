@@ -1,5 +1,6 @@
 //! Tests of process and disk faults.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::{ClockFault, Cluster as _, Damage, DiskFault, Fault, NoAnswer, NodeId, NodeState};
@@ -39,7 +40,7 @@ fn killed_node_is_down_and_restarts_with_its_files() {
         assert_eq!(read, Some(Err(NoAnswer::Unreachable)), "{kind}");
         cluster.inject(&Fault::Restart { node }).expect("it can be started");
         reads(&mut cluster, node, Some(7));
-        assert!(matches!(cluster.state(node), NodeState::Up(_)));
+        assert_matches!(cluster.state(node), NodeState::Up(_));
         cluster.inject(&Fault::PowerLoss).expect("all can be killed");
         for node in [n(1), n(2)] {
             assert_eq!(cluster.state(node), NodeState::Down, "{kind}");
@@ -71,7 +72,7 @@ fn node_killed_while_paused_restarts_unpaused() {
         cluster.inject(&fault).expect("the fault is supported");
     }
     reads(&mut cluster, node, None);
-    assert!(matches!(cluster.state(node), NodeState::Up(_)));
+    assert_matches!(cluster.state(node), NodeState::Up(_));
 }
 
 #[test]

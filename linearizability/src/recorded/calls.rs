@@ -44,7 +44,7 @@ pub(super) fn pair(
     check_order(&events)?;
     events.iter_mut().for_each(nest_flat_cas);
     // Line numbers are more useful to a reader than event numbers, so use them as times if they order the events.
-    let lines_are_times = events.windows(2).all(|pair| pair[0].line < pair[1].line);
+    let lines_are_times = events.array_windows().all(|[first, next]| first.line < next.line);
     let keyed = events.iter().find(|event| has_key_in_value(event)).map(|event| event.line);
     let mut calls: Vec<Call<'_>> = Vec::with_capacity(events.len() / 2 + 1);
     let mut open: BTreeMap<u64, usize> = BTreeMap::new();

@@ -235,9 +235,9 @@ impl<'a> Reader<'a> {
         if let Some(name) = token.strip_prefix(':') {
             return Ok(Form::Keyword(name));
         }
-        let digits = token.strip_prefix(['+', '-']).unwrap_or(token);
-        let whole = token.strip_suffix('N').unwrap_or(token);
-        let is_whole = whole.strip_prefix(['+', '-']).unwrap_or(whole);
+        let digits = token.trim_prefix(['+', '-']);
+        let whole = token.trim_suffix('N');
+        let is_whole = whole.trim_prefix(['+', '-']);
         if !is_whole.is_empty() && is_whole.bytes().all(|byte| byte.is_ascii_digit()) {
             return whole.parse().map(Form::Int).map_err(|_| {
                 let found = format!("`{}`", start_of(token));

@@ -84,7 +84,7 @@ fn event_of(object: Object<'_>, line: usize) -> Result<Option<Event<'_>>, Record
 
 /// Some converters keep the colon of an EDN keyword.
 fn keyword(name: &str) -> &str {
-    name.strip_prefix(':').unwrap_or(name)
+    name.trim_prefix(':')
 }
 
 fn item(value: Value, line: usize) -> Item<'static> {

@@ -34,7 +34,7 @@ impl<'a> Line<'a> {
                 _ => Self::Other,
             };
         }
-        let event = after.strip_prefix(':').unwrap_or(after);
+        let event = after.trim_prefix(':');
         if begins_event(event) { Self::Logged(event) } else { Self::Other }
     }
 }

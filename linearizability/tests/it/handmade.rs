@@ -1,5 +1,6 @@
 //! Small hand-written histories whose verdicts can be verified by inspection.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use linearizability::{
@@ -313,7 +314,7 @@ fn checker_reports_unknown_at_its_step_state_or_time_limit() {
     assert_eq!(check(&Kv, &hard("a", 20), states), Verdict::Unknown(Exhausted::States));
     let time = Limits { time: Some(Duration::from_millis(5)), ..limits };
     assert_eq!(check(&Kv, &hard("a", 20), time), Verdict::Unknown(Exhausted::Time));
-    assert!(matches!(check(&Kv, &hard("a", 5), limits), Verdict::Broken(_)));
+    assert_matches!(check(&Kv, &hard("a", 5), limits), Verdict::Broken(_));
 }
 
 #[test]

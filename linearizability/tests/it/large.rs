@@ -1,6 +1,8 @@
 //! Long histories with many clients. A history generated from a single object must be linearizable, and an error
 //! injected into it must be detected.
 
+use std::assert_matches;
+
 use linearizability::{
     At, Kv, KvAction, KvOp, Limits, Model, Operation, Register, RegisterOp, Verdict, check,
 };
@@ -148,5 +150,5 @@ fn checks_a_hundred_unanswered_writes() {
     history.extend(reads(100, |it| it * 7 % 100));
     assert_eq!(check(&Register::default(), &history, LIMITS), Verdict::Holds);
     history.push(operation(200, RegisterOp::Read(Some(0)), 2_000, 2_001));
-    assert!(matches!(check(&Register::default(), &history, LIMITS), Verdict::Broken(_)));
+    assert_matches!(check(&Register::default(), &history, LIMITS), Verdict::Broken(_));
 }

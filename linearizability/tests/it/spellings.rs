@@ -1,5 +1,7 @@
 //! Checks that a history gets the same verdict in every supported syntax.
 
+use std::assert_matches;
+
 use linearizability::Verdict;
 use linearizability::recorded::{Format, Initial, ModelName};
 
@@ -66,7 +68,7 @@ fn nil_read_before_the_first_write_is_valid() {
     for initial in [None, Some(Initial::Value(0))] {
         assert_eq!(judged_from(&text, initial), (Verdict::Holds, Some(Initial::Unset)));
     }
-    assert!(matches!(judged_from(&text, Some(Initial::Value(5))).0, Verdict::Broken(_)));
+    assert_matches!(judged_from(&text, Some(Initial::Value(5))).0, Verdict::Broken(_));
 }
 
 #[test]

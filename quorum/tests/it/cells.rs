@@ -1,5 +1,6 @@
 //! Cells: compare-and-set (CAS) registers that support conditional writes.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -81,7 +82,7 @@ fn cas_register_write_takes_two_round_trips_and_read_takes_one() {
     let asks = rig.wire.iter().filter(|it| matches!(it.message, Message::Prepare { .. })).count();
     assert_eq!((asks, rig.wire.len()), (2, 2));
     rig.deliver(all);
-    assert!(matches!(rig.answer(read), Some(Ok(Reply::Value { .. }))));
+    assert_matches!(rig.answer(read), Some(Ok(Reply::Value { .. })));
 }
 
 /// Two clients increment the same value. No update is lost, because the slower client's condition fails.

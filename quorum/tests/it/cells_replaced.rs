@@ -1,5 +1,6 @@
 //! CAS registers that have a replica replaced while a proposal is in flight.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::NodeId;
@@ -128,7 +129,7 @@ pub(crate) fn promises_are_inherited(config: Config, how: Replaced) -> Result<()
     let mut cell = Cell::new(config);
     let late = cell.promise_and_replace(how);
     let reply = cell.ask(Request::put(key(), "new"), false);
-    assert!(matches!(reply, Reply::Written { .. }), "{reply:?}");
+    assert_matches!(reply, Reply::Written { .. });
     cell.check_after(late, Some("new".into()))
 }
 

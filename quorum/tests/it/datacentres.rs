@@ -1,5 +1,6 @@
 //! Multiple datacentres: replica placement, and the replicas that each consistency level waits for.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ fn cut(letter: &Letter) -> Fate {
 fn a_local_request_waits_for_no_other_datacentre() {
     let mut rig = Rig::new(two(), 6);
     let write = rig.send(n(1), Request::put("key", "value"), cut);
-    assert!(matches!(rig.answer(write), Some(Ok(Reply::Written { .. }))));
+    assert_matches!(rig.answer(write), Some(Ok(Reply::Written { .. })));
     assert_eq!(rig.read(n(2), "key", cut), "value");
     assert_eq!(rig.read(n(4), "key", cut).0, None, "the write has not reached the west");
     // The dropped messages are resent, or delivered later as hints.

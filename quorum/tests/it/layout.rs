@@ -1,5 +1,6 @@
 //! Layout changes: nodes are added, removed and replaced while the store serves requests.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::sim::Sim;
@@ -415,7 +416,7 @@ fn a_node_reports_the_share_of_keys_that_have_a_quorum() {
         rig.run(A_WHILE, all);
         rig.gauge(n(1), cluster::AVAILABLE_PERCENT)
     });
-    assert!(matches!(percents, [100, 60..=80, 20..=40, 0]), "{percents:?}");
+    assert_matches!(percents, [100, 60..=80, 20..=40, 0]);
 }
 
 #[test]

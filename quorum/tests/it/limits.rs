@@ -1,5 +1,6 @@
 //! The limits on concurrent operations, retained state and message sizes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::Node;
@@ -154,7 +155,7 @@ fn listings_and_comparisons_name_about_a_mebibyte_of_keys() {
         let mut rig = Rig::new(Config::default(), 3);
         (1..=5).for_each(|key| _ = rig.store(key.to_string().repeat(length), entry(1, 1)));
         let page = rig.tell(2, Message::List { op: OP, prefix: "".into(), after: None, max: 9 });
-        assert!(matches!(&page[0], Message::Listed { keys, .. } if keys.len() == expected));
+        assert_matches!(&page[0], Message::Listed { keys, .. } if keys.len() == expected);
         let reply =
             rig.tell(2, Message::Compare { op: OP, after: None, parts: vec![("9".into(), 0)] });
         let Message::Compared { parts, .. } = &reply[0] else { panic!("not compared") };
@@ -175,9 +176,9 @@ fn one_request_scans_a_bounded_number_of_keys() {
     rig.tell(2, Message::StoreMany { op: OP, entries });
     let parts = vec![(key(8_192), 0), (key(8_193), 0)];
     let reply = rig.tell(2, Message::Compare { op: OP, after: None, parts });
-    assert!(matches!(&reply[0], Message::Compared { parts, .. } if parts.len() == 1));
+    assert_matches!(&reply[0], Message::Compared { parts, .. } if parts.len() == 1);
     let page = rig.tell(2, Message::Fetch { op: OP, after: None, layout: None });
-    assert!(matches!(&page[0], Message::Page { entries, .. } if entries.len() == 4_096));
+    assert_matches!(&page[0], Message::Page { entries, .. } if entries.len() == 4_096);
 }
 
 #[test]
@@ -193,7 +194,7 @@ fn huge_quorum_is_refused_with_datacentres() {
     let config = Config::default().with_datacentres(crate::datacentres::east_and_west());
     let mut rig = Rig::new(config.with_levels(Level::LocalQuorum, Level::LocalQuorum), 6);
     let id = rig.request(n(1), Request::get("key").at(Level::Replicas(usize::MAX)));
-    assert!(matches!(rig.answer(id), Some(Err(Error::InvalidQuorum { .. }))));
+    assert_matches!(rig.answer(id), Some(Err(Error::InvalidQuorum { .. })));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Key listings are complete, sorted, and as consistent as reads.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use quorum::{Config, Error, Key, Message, Reply, Request};
 
@@ -51,7 +53,7 @@ fn listing_retries_silent_nodes_and_fails_without_a_quorum() {
     assert_eq!(rig.answer(lost), None);
     let probe = std::time::Duration::from_millis(100);
     rig.run(2 * probe, all);
-    assert!(matches!(rig.answer(lost), Some(Ok(Reply::Value { .. }))));
+    assert_matches!(rig.answer(lost), Some(Ok(Reply::Value { .. })));
     let overdue = rig.request(n(1), list("", 10));
     rig.run(7 * probe, is_list);
     assert_eq!(rig.answer(overdue), Some(&Err(Error::TimedOut { replied: 1, needed: 2 })));

@@ -1,5 +1,6 @@
 //! Failure detection, failing fast, and hinted handoff.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -134,7 +135,7 @@ fn read_or_write_quorum_of_all_makes_requests_fail_while_a_replica_is_down() {
     assert_eq!(asked(all), (refusal(), refusal()));
     let (write, read) = asked(one.with_repair(Repair::Background));
     assert_eq!(write, refusal());
-    assert!(matches!(read, Ok(Reply::Value { guarantee: Guarantee::Regular, .. })), "{read:?}");
+    assert_matches!(read, Ok(Reply::Value { guarantee: Guarantee::Regular, .. }));
 }
 
 /// Suspicion starts exactly after `suspect_after`. It must not start sooner, because a few lost messages prove nothing.
@@ -335,7 +336,7 @@ fn check_waits_for_hints(first_arrives: bool) {
         rig.run(Config::default().probe_interval(), dropping(slow));
         after.resize(sent.get(), tenth);
     }
-    let waits: Vec<i32> = after.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    let waits: Vec<i32> = after.array_windows().map(|&[first, next]| next - first).collect();
     assert_eq!(waits, [1, 2, 4, 8, 16, 16, 16]);
     assert!(rig.node(n(1)).believes_live(n(3)));
     rig.run(16 * Config::default().probe_interval(), all);

@@ -1,5 +1,6 @@
 //! Rebuilding nodes whose disks were wiped.
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -158,7 +159,7 @@ fn rebuilding_node_names_the_peers_that_are_down_once_another_has_reported_data(
     assert_eq!(rig.node(n(1)).problem(), None);
     for (node, is_whole) in [(1, false), (2, true)] {
         let status = rig.done(n(node), Request::Status);
-        assert!(matches!(status, Reply::Status(it) if it.is_whole() == is_whole));
+        assert_matches!(status, Reply::Status(it) if it.is_whole() == is_whole);
     }
 }
 
@@ -177,7 +178,7 @@ fn rebuild_ignores_invalid_pages_and_keeps_its_progress_through_a_compaction() {
         assert_eq!(rig.gauge(n(1), "dropped"), dropped);
     }
     (2..50).for_each(|counter| _ = rig.store("key", entry(counter, 100)));
-    assert!(matches!(rig.disk(n(1))[0], Record::Again { .. }));
+    assert_matches!(rig.disk(n(1))[0], Record::Again { .. });
     rig.reboot(n(1));
     let [Letter { to, message: Message::Fetch { after, .. }, .. }] = rig.wire.make_contiguous()
     else {
@@ -195,7 +196,7 @@ fn wipe_restarts_only_the_requests_that_involve_the_node_and_only_once() {
             let is_replica = rig.node(n(1)).ring().replicas(&key).contains(&n(node));
             let emptied = Message::Emptied { incarnation: OP.incarnation };
             assert_eq!(rig.tell(node, emptied.clone()).len() > 1, is_replica, "{key} on n{node}");
-            assert!(matches!(rig.tell(node, emptied)[..], [Message::Noted { .. }]));
+            assert_matches!(rig.tell(node, emptied)[..], [Message::Noted { .. }]);
         }
     }
 }

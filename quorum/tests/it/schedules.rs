@@ -1,5 +1,6 @@
 //! Scripted message schedules that random load is unlikely to produce.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorum::{Config, Error, Guarantee, Level, Repair, Reply, Request, Version};
@@ -74,7 +75,7 @@ fn write_completes_at_a_quorum_and_still_reaches_the_straggler() {
     let write = rig.request(n(1), Request::put("key", "value"));
     let slow = delaying(stores_to(n(3)));
     rig.deliver(slow);
-    assert!(matches!(rig.answer(write), Some(Ok(Reply::Written { .. }))));
+    assert_matches!(rig.answer(write), Some(Ok(Reply::Written { .. })));
     assert_eq!(rig.entry(n(3), "key").version, Version::ZERO);
     rig.deliver(all);
     assert_eq!(rig.entry(n(3), "key"), rig.entry(n(1), "key"));

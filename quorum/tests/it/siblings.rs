@@ -1,5 +1,6 @@
 //! Concurrent writes are kept as siblings.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -226,7 +227,7 @@ fn write_with_context_all_replaces_unread_siblings() {
     let lasting = Duration::from_secs(60);
     rig.done(n(3), Request::replace("cart", "tea", Context::all()).expiring(lasting));
     let values = read(&mut rig, 1, all).values;
-    assert!(matches!(&values[..], [tea] if tea.as_bytes() == b"tea" && tea.until().is_some()));
+    assert_matches!(&values[..], [tea] if tea.as_bytes() == b"tea" && tea.until().is_some());
 }
 
 /// The reader saw the value on only one replica, and the replacing write does not query that replica.
@@ -302,7 +303,7 @@ fn siblings_beyond_the_entry_size_limit_are_refused_until_replaced() {
     let add = || Request::put(cart(), vec![0; 400]);
     (0..2).for_each(|_| drop(rig.done(n(1), add())));
     let third = rig.send(n(1), add(), all);
-    assert!(matches!(rig.answer(third), Some(Err(Error::TooLarge { limit: 1_000, .. }))));
+    assert_matches!(rig.answer(third), Some(Err(Error::TooLarge { limit: 1_000, .. })));
     rig.done(n(1), Request::replace("cart", vec![0; 400], Context::all()));
     rig.done(n(1), add());
 }

@@ -1,5 +1,6 @@
 //! Speculative reads: a read contacts only as many replicas as it needs, and contacts another if a replica is slow.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::NodeId;
@@ -29,7 +30,7 @@ fn read_taking(rig: &mut Rig, takes: impl Fn(NodeId) -> Duration) -> NodeId {
     let first = asked(rig)[0];
     rig.pass(takes(first));
     rig.deliver(all);
-    assert!(matches!(rig.answer(read), Some(Ok(Reply::Value { value: Some(_), .. }))));
+    assert_matches!(rig.answer(read), Some(Ok(Reply::Value { value: Some(_), .. })));
     first
 }
 

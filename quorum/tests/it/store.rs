@@ -1,5 +1,6 @@
 //! The `Store` client API on real threads.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use cluster::threads::{Options, Threads};
@@ -89,7 +90,7 @@ fn restarted_node_catches_up_from_hints() {
     for key in ["a", "b", "c"] {
         store.put(key, "value").wait().expect("two are up");
     }
-    assert!(matches!(store.status(n(3)).wait(), Err(StoreError::NoAnswer(_))));
+    assert_matches!(store.status(n(3)).wait(), Err(StoreError::NoAnswer(_)));
     threads.inject(&Fault::Restart { node: n(3) }).expect("a valid fault");
     eventually("hints drain", || {
         let hints = |node| store.status(n(node)).wait().expect("up").hints;
@@ -155,18 +156,18 @@ fn every_kind_of_result_survives_the_wire_format() {
     let call = |request| store.call(request).wait().expect("all are up");
     let put = || Request::put("key", "value");
     let Answer::Written(version, _) = call(put()) else { panic!("not written") };
-    assert!(matches!(call(Request::get("key")), Answer::Value(it) if it.version == version));
-    assert!(matches!(call(put().only_if(Condition::Present)), Answer::ConditionFailed(_)));
+    assert_matches!(call(Request::get("key")), Answer::Value(it) if it.version == version);
+    assert_matches!(call(put().only_if(Condition::Present)), Answer::ConditionFailed(_));
     call(Request::replace("cart", "milk", Context::default()));
     let cart = call(Request::get(Key::siblings("cart")));
-    assert!(matches!(cart, Answer::Siblings(it, _) if it.values == ["milk".into()]));
+    assert_matches!(cart, Answer::Siblings(it, _) if it.values == ["milk".into()]);
     let list = Request::List { prefix: "".into(), after: None, max: 10 };
     let keys = Keys { keys: vec!["key".into()], next: None };
     assert_eq!(call(list.clone()), Answer::Keys(keys, Guarantee::Regular));
-    assert!(matches!(call(Request::Usage), Answer::Usage(it) if it.keyspaces.len() == 4));
-    assert!(matches!(call(Request::Status), Answer::Status(_)));
-    assert!(matches!(call(Request::layout(None)), Answer::Layout(it) if it.number == 1));
-    assert!(matches!(call(Request::layout(Some(vec![n(9)]))), Answer::LayoutRefused(_)));
+    assert_matches!(call(Request::Usage), Answer::Usage(it) if it.keyspaces.len() == 4);
+    assert_matches!(call(Request::Status), Answer::Status(_));
+    assert_matches!(call(Request::layout(None)), Answer::Layout(it) if it.number == 1);
+    assert_matches!(call(Request::layout(Some(vec![n(9)]))), Answer::LayoutRefused(_));
     assert!(store.change_layout([n(9)]).wait().is_ok_and(|it| it.refused.is_some()));
     assert_eq!(Answer::decode(&list, store.ask(put()).wait().expect("all are up")), None);
     threads.shutdown();

@@ -16,7 +16,7 @@ fn patient() -> Config {
 }
 
 fn gaps(times: &[u64]) -> Vec<u64> {
-    times.windows(2).map(|it| it[1] - it[0]).collect()
+    times.array_windows().map(|&[first, next]| next - first).collect()
 }
 
 fn is_work(letter: &Letter) -> bool {

@@ -1,5 +1,6 @@
 //! Tombstones are collected, and deleted keys do not come back.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorum::{Config, Entry, Incarnation, Message, OpId, Request};
@@ -136,7 +137,7 @@ fn collection_drops_only_the_named_tombstones_and_fences_off_earlier_operations(
         assert_eq!(store(op, key), [Message::Stored { op, version: version(3, 2) }]);
     }
     let noted = rig.tell(3, Message::Emptied { incarnation: OP.incarnation });
-    assert!(matches!(noted[..], [Message::Noted { heard, .. }] if heard == incarnation));
+    assert_matches!(noted[..], [Message::Noted { heard, .. }] if heard == incarnation);
 }
 
 #[test]

@@ -337,7 +337,7 @@ impl Writer {
     fn longest_pause(&self, from: Instant) -> Duration {
         self.with(|all| {
             let recent = &all[all.partition_point(|it| it.at < from)..];
-            recent.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default()
+            recent.array_windows().map(|[first, next]| next.at - first.at).max().unwrap_or_default()
         })
     }
 

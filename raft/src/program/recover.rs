@@ -22,7 +22,7 @@ pub(crate) struct Recover {
 
 /// Parses a log index as a number, or as error messages print it: `i103`.
 fn index(text: &str) -> Result<u64, std::num::ParseIntError> {
-    text.strip_prefix(['i', 'I']).unwrap_or(text).parse().map(std::num::NonZero::get)
+    text.trim_prefix(['i', 'I']).parse().map(std::num::NonZero::get)
 }
 
 /// The finding after `--skip` that the operator must compare between the nodes.

@@ -52,9 +52,8 @@ impl Reads {
 
     /// Records that a majority has acknowledged `round`.
     pub(crate) fn confirmed(&mut self, round: Round) {
-        while let Some(&(_, at)) = self.begun.front().filter(|(begun, _)| *begun <= round) {
+        while let Some((_, at)) = self.begun.pop_front_if(|(begun, _)| *begun <= round) {
             self.leased_from = Some(at);
-            self.begun.pop_front();
         }
     }
 

@@ -97,8 +97,7 @@ impl Progress {
                 self.state = ProgressState::Replicate { inflight: VecDeque::new(), bytes: 0 };
             }
             ProgressState::Replicate { inflight, bytes } => {
-                while let Some(&(_, size)) = inflight.front().filter(|(last, _)| *last <= index) {
-                    inflight.pop_front();
+                while let Some((_, size)) = inflight.pop_front_if(|(last, _)| *last <= index) {
                     *bytes -= size;
                 }
             }

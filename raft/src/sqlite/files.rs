@@ -192,7 +192,7 @@ impl Files {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let parent = self.path.parent().filter(|parent| !parent.is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of backup files, and of recoveries that adjust the state. The failure suite tests backups under faults.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::sync::{Arc, Mutex};
@@ -127,7 +128,7 @@ fn every_truncation_and_bit_flip_is_detected() {
     }
     let (appended, without_block) = ([VERSION_1, b"\n"], [&VERSION_1[..32], &VERSION_1[45..]]);
     for parts in [appended, without_block] {
-        assert!(matches!(read(&parts.concat()), Err(Error::Damaged { .. })));
+        assert_matches!(read(&parts.concat()), Err(Error::Damaged { .. }));
     }
 }
 
@@ -139,9 +140,9 @@ fn restore_rejects_another_service_another_machine_and_an_unfit_node() {
         let (members, backup) = (Members::first(3).unwrap(), Reader::new(file, "raft")?);
         Restore::new(1, SystemTime::now()).first(&config, &members, n(node), backup)
     };
-    assert!(matches!(restore(1, &backup_of([data(b"text")]).unwrap()), Err(Error::State(_))));
+    assert_matches!(restore(1, &backup_of([data(b"text")]).unwrap()), Err(Error::State(_)));
     for node in [3, 4] {
-        assert!(matches!(restore(node, VERSION_1), Err(Error::Invalid(it)) if it.field == "id"));
+        assert_matches!(restore(node, VERSION_1), Err(Error::Invalid(it)) if it.field == "id");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of client calls against a mock cluster: the requests that a call sends to each node, and the result it
 //! returns.
 
+use std::assert_matches;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -519,7 +520,7 @@ fn session_closes_after_the_last_handle_and_call_are_dropped() {
     asked.written(2);
     assert_eq!(call.wait(), Ok(2));
     let close = mock.next();
-    assert!(matches!(close.request, Request::Close(it) if it == SessionId::new(7)));
+    assert_matches!(close.request, Request::Close(it) if it == SessionId::new(7));
     close.refuse(Error::NotLeader { leader: Some(n(2)) });
     mock.next_at(n(2)).answer(Ok(Reply::Closed));
 }
@@ -531,7 +532,7 @@ fn session_opened_after_its_handle_was_dropped_is_closed() {
     let mock = mock.without_handle();
     mock.open(5);
     let close = mock.next();
-    assert!(matches!(close.request, Request::Close(it) if it == SessionId::new(5)));
+    assert_matches!(close.request, Request::Close(it) if it == SessionId::new(5));
 }
 
 struct Wakes(AtomicUsize);

@@ -1,6 +1,7 @@
 //! Tests of removing nodes (§4.2.2 and §4.2.3 of the thesis): leaders that are removed, and nodes that are unaware of
 //! their removal.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use raft::{Change, Config, Error, LogIndex, Message, ReadLevel, Reply, Request, Term};
@@ -41,7 +42,7 @@ pub(crate) fn removed_leader_steps_down(config: Config<Journal>) {
         let everyone = [1, 2, 3, 4];
         cluster.settle(&everyone);
         cluster.rounds(1, &everyone, 2);
-        assert!(matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. }))));
+        assert_matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. })));
         assert!(!cluster.is_leader(1), "n1 still leads after {change:?}");
         let successor = [2, 3, 4].into_iter().find(|&id| cluster.is_leader(id));
         let successor = successor.expect("a successor was elected");
@@ -174,7 +175,7 @@ fn removed_node_ignores_timeout_now() {
     assert!(cluster.wires.is_empty(), "{:?}", cluster.wires);
     let transfer = cluster.ask(1, Request::Transfer { to: None });
     cluster.settle(&[1, 2, 3]);
-    assert!(matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2)));
+    assert_matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2));
 }
 
 /// A removed node receives no more entries, so a follower read there would wait forever. The node rejects the read

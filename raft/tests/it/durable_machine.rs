@@ -1,5 +1,6 @@
 //! Tests of when a service calls its durable machine, and of how it reports the machine's failures.
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -161,11 +162,11 @@ fn expired_query_is_not_run_and_a_failed_query_does_not_stop_the_node() {
         let request = ServiceRequest::TimedRead { level, is_indexed: true, timeout, query: () };
         (nodes.call(1, request).into_released(), tapes.take_calls(1, "query"))
     };
-    assert!(matches!(read(Duration::ZERO), (Ok(Err(Error::NotLeader { .. })), 0)));
+    assert_matches!(read(Duration::ZERO), (Ok(Err(Error::NotLeader { .. })), 0));
     tapes.of(1).fails = "query";
-    assert!(matches!(read(3_600 * SECOND), (Ok(Err(Error::QueryPanicked)), 1)));
+    assert_matches!(read(3_600 * SECOND), (Ok(Err(Error::QueryPanicked)), 1));
     tapes.of(1).fails = "";
-    assert!(matches!(read(Duration::MAX), (Err(ServiceReply::Answer(at, 1)), 1) if at.get() == 2));
+    assert_matches!(read(Duration::MAX), (Err(ServiceReply::Answer(at, 1)), 1) if at.get() == 2);
 }
 
 #[track_caller]

@@ -2,6 +2,7 @@
 
 #![allow(deprecated, reason = "the deprecated names are what is tested")]
 
+use std::assert_matches;
 use std::time::Duration;
 
 use raft::cluster::Members;
@@ -45,7 +46,7 @@ fn routed_request_accepts_the_deprecated_and_the_current_retry_decision_type() {
     let mixed = Question { request: Request::Read(()), timeout, silence_max, heard };
     let caller = cluster.caller();
     for call in [caller.send(earlier), caller.send(later), caller.send(mixed)] {
-        assert!(matches!(call.wait().outcome, Ok(Ok(Reply::Answer(_)))));
+        assert_matches!(call.wait().outcome, Ok(Ok(Reply::Answer(_))));
     }
     cluster.shutdown();
 }

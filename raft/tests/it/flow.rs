@@ -1,5 +1,6 @@
 //! Tests of flow control: the limits on appends and bytes in flight, and recovery from lost messages.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::{Cluster, LinkFault};
@@ -147,16 +148,16 @@ fn hung_follower_blocks_neither_writes_nor_its_removal() {
     let (before, _) = cluster.sim.messages();
     for value in 2..500 {
         let answer = cluster.ask(leader, Request::Write(value), SECOND);
-        assert!(matches!(answer, Some(Ok(Ok(Reply::Written { .. })))), "{answer:?}");
+        assert_matches!(answer, Some(Ok(Ok(Reply::Written { .. }))));
     }
     let (after, _) = cluster.sim.messages();
     // One append and one reply per write, plus four appends to the hung follower, plus heartbeats.
     assert!(after - before < 500 * 2 + 200, "{}", after - before);
     let removed = cluster.ask(leader, Request::Change(Change::Remove(hung)), SECOND);
-    assert!(matches!(removed, Some(Ok(Ok(Reply::Changed { .. })))), "{removed:?}");
+    assert_matches!(removed, Some(Ok(Ok(Reply::Changed { .. }))));
     for value in 500..600 {
         let answer = cluster.ask(leader, Request::Write(value), SECOND);
-        assert!(matches!(answer, Some(Ok(Ok(Reply::Written { .. })))), "{answer:?}");
+        assert_matches!(answer, Some(Ok(Ok(Reply::Written { .. }))));
     }
     let added = cluster.ask(leader, Request::Change(Change::AddVoter(hung)), SECOND / 10);
     assert!(added.is_none(), "it cannot catch up: {added:?}");

@@ -1,5 +1,6 @@
 //! Tests of many groups in one process. The groups have separate state and share resources.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use cluster::many::{GroupId, Many, Tagged};
@@ -168,7 +169,7 @@ fn each_group_has_an_independent_handle() {
     }
     groups.shutdown();
     let over = handles[0].with_timeout(SECOND).write(1).wait();
-    assert!(matches!(over, Err(CallError::Unavailable { .. } | CallError::Unknown { .. })));
+    assert_matches!(over, Err(CallError::Unavailable { .. } | CallError::Unknown { .. }));
 }
 
 /// The groups on a node share one write-ahead log. Acknowledged writes survive restarts of one node and of all nodes.

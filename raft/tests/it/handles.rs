@@ -1,5 +1,6 @@
 //! Tests of `Group` and `Handle` on real threads. The tests wait for conditions with a deadline, and never sleep.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
@@ -194,10 +195,10 @@ fn group_shutdown_fails_pending_calls() {
             );
         }
         let ended = opening.join().unwrap();
-        assert!(matches!(ended, Err(CallError::Unavailable { .. })), "{ended:?}");
+        assert_matches!(ended, Err(CallError::Unavailable { .. }));
     });
     for ended in [handle.write(5).wait().err(), handle.read(()).wait().err()] {
-        assert!(matches!(ended, Some(CallError::Unavailable { .. })), "{ended:?}");
+        assert_matches!(ended, Some(CallError::Unavailable { .. }));
     }
     assert!(begun.elapsed() < LONG, "the calls waited for their deadlines");
 }

@@ -1,6 +1,7 @@
 //! Tests of disk identity. A member is identified by its node id and its disk, so a node that returns with a different
 //! disk or an old copy does not count towards a quorum.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Fault};
@@ -222,7 +223,7 @@ fn wiped_node_is_readmitted_as_a_voter_while_another_is_down() {
     cluster.rounds(1, &[1, 2, 3, 4], 6);
     let request = cluster.change(1, Change::Renew(n(2)));
     cluster.rounds(1, &[1, 2, 3, 4], 6);
-    assert!(matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. }))));
+    assert_matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. })));
     assert_eq!(cluster.recognition(2), MemberStatus::Voter);
     cluster.assert_safe();
 }
@@ -236,7 +237,7 @@ fn add_voter_readmits_a_wiped_voter() {
     assert_eq!(cluster.recognition(2), MemberStatus::Replaced);
     let request = cluster.change(1, Change::AddVoter(n(2)));
     cluster.rounds(1, &[1, 2, 3], 6);
-    assert!(matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. }))));
+    assert_matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. })));
     assert_eq!(cluster.recognition(2), MemberStatus::Voter);
     cluster.assert_safe();
 }

@@ -1,5 +1,7 @@
 //! Tests of snapshot transfers that cannot succeed, on a manually driven cluster.
 
+use std::assert_matches;
+
 use raft::{
     Appended, Change, Config, Error, Identity, Install, Installed, Message, Position, Reply, Round,
     Term,
@@ -98,10 +100,10 @@ fn unreadable_snapshot_is_resent_with_backoff() {
     };
     let times = beats(&mut cluster, 100);
     assert!((6..=8).contains(&times), "{times} times in 100 heartbeats");
-    assert!(matches!(cluster.answer(asked), Some(Ok(Reply::Changed { .. }))));
+    assert_matches!(cluster.answer(asked), Some(Ok(Reply::Changed { .. })));
     let removed = cluster.change(1, Change::Remove(n(4)));
     assert_eq!(beats(&mut cluster, 1_000), 0);
-    assert!(matches!(cluster.answer(removed), Some(Ok(Reply::Changed { .. }))));
+    assert_matches!(cluster.answer(removed), Some(Ok(Reply::Changed { .. })));
     cluster.tick_after(1, HEARTBEAT);
     assert!(cluster.wires.iter().all(|wire| wire.to != 4), "n4 still gets messages");
 }

@@ -1,5 +1,7 @@
 //! Tests of the read levels: lease reads (§6.4.1 of the thesis) and follower reads (§6.4).
 
+use std::assert_matches;
+
 use cluster::{ClockFault, Fault, InvalidConfig, Members};
 use raft::{Change, Config, Error, LogIndex, Message, ReadLevel, ReadTag, Reply, Request, Term};
 
@@ -315,7 +317,7 @@ fn a_follower_that_becomes_leader_serves_its_own_reads() {
     cluster.ask(1, Request::Transfer { to: Some(n(2)) });
     cluster.settle(&[1, 2, 3]);
     assert!(cluster.is_leader(2));
-    assert!(matches!(cluster.answer(request), Some(Err(Error::NotLeader { .. }))));
+    assert_matches!(cluster.answer(request), Some(Err(Error::NotLeader { .. })));
     let again = cluster.read_at(2, ReadLevel::Follower);
     cluster.settle(&[1, 2, 3]);
     cluster.assert_read(again, 1);

@@ -1,6 +1,7 @@
 //! Tests that give an existing cluster a longer node list. The new nodes have empty disks, and may be a
 //! majority of the list.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::many::{self, GroupId, Many, Tagged};
@@ -173,10 +174,10 @@ fn running_leader_of_a_group_adds_a_lower_id_and_keeps_its_term() {
     let add = Tagged { group, body: Request::Change(Change::AddVoter(n(1))) };
     start(&mut sim, 1, &[1, 3]);
     sim.submit(n(3), add.clone());
-    assert!(matches!(run(&mut sim), Some(Ok(Err(Error::NoSuchMember)))));
+    assert_matches!(run(&mut sim), Some(Ok(Err(Error::NoSuchMember))));
     sim.change_members(n(3), &list(&[1, 3]));
     sim.submit(n(3), add);
-    assert!(matches!(run(&mut sim), Some(Ok(Ok(_)))));
+    assert_matches!(run(&mut sim), Some(Ok(Ok(_))));
     let added = sim.node(n(1)).unwrap().group(group).unwrap();
     assert_eq!((added.leader(), added.term().get()), (Some(n(3)), 1));
 }

@@ -1,5 +1,7 @@
 //! Tests of leader stickiness (§4.2.3 of the thesis), CheckQuorum (§6.2 of the thesis) and hung disks.
 
+use std::assert_matches;
+
 use cluster::{DiskFault, Fault};
 use raft::{Appended, Config, Error, Request};
 
@@ -204,6 +206,6 @@ fn requests_to_an_isolated_leader_fail_promptly() {
         let write = cluster.ask(leader, Request::Write(1), limit);
         assert!(matches!(write, Some(Ok(Err(Error::Deposed)))), "seed {seed}: {write:?}");
         let read = cluster.ask(leader, Request::Read(()), limit);
-        assert!(matches!(read, Some(Ok(Err(Error::NotLeader { leader: None })))), "{read:?}");
+        assert_matches!(read, Some(Ok(Err(Error::NotLeader { leader: None }))));
     }
 }

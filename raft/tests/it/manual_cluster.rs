@@ -1,6 +1,7 @@
 //! A manually driven cluster. Every message stays pending until the test delivers, drops or duplicates it, and the test
 //! can control when each disk syncs.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::testing::Machine;
@@ -505,7 +506,7 @@ impl ManualCluster {
     #[track_caller]
     pub(crate) fn assert_written(&self, request: RequestId) {
         let answer = self.answer(request);
-        assert!(matches!(answer, Some(Ok(Reply::Written { .. }))), "{answer:?}");
+        assert_matches!(answer, Some(Ok(Reply::Written { .. })));
     }
 
     /// Submits `value` to node `id`, settles `nodes`, and asserts that the write succeeded.

@@ -3,6 +3,8 @@
 //! Test names start with the section that they cover. `mutants.rs` also runs the functions that take a `Config` with
 //! planted bugs. Node removal is tested in `departure.rs`.
 
+use std::assert_matches;
+
 use cluster::{InvalidConfig, Members, Role};
 use raft::{Change, Config, Error, LogIndex, Message, ReadLevel, Reply, Request, Term};
 
@@ -317,7 +319,7 @@ pub(crate) fn learners_do_not_count(config: Config<Journal>) {
     for id in [4, 5] {
         let request = cluster.change(1, Change::AddLearner(n(id)));
         cluster.settle(&[1, 2, 3, 4, 5]);
-        assert!(matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. }))));
+        assert_matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. })));
     }
     cluster.assert_configuration(&[1, 2, 3, 4, 5], "voters=(1 2 3) learners=(4 5)");
     let before = cluster.commit(1);
@@ -330,7 +332,7 @@ pub(crate) fn learners_do_not_count(config: Config<Journal>) {
     assert!(cluster.answer(read).is_none(), "learners confirmed a read");
     cluster.round(1, &[1, 2, 4, 5]);
     cluster.assert_written(write);
-    assert!(matches!(cluster.answer(read), Some(Ok(Reply::Answer(_)))));
+    assert_matches!(cluster.answer(read), Some(Ok(Reply::Answer(_))));
 }
 
 #[test]
@@ -499,5 +501,5 @@ fn repeating_a_completed_membership_change_succeeds() {
     let transfer = cluster.ask(1, Request::Transfer { to: Some(n(2)) });
     cluster.assert_change_refused(1, Change::AddVoter(n(5)), Error::Transferring { to: n(2) });
     cluster.settle(&[1, 2, 3, 4]);
-    assert!(matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { .. }))));
+    assert_matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { .. })));
 }

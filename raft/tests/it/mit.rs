@@ -1,5 +1,6 @@
 //! The scenarios of the MIT 6.5840 Raft labs, run in virtual time over many seeds.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::sim::Options;
@@ -126,7 +127,7 @@ fn write_does_not_commit_without_a_majority() {
         cluster.cut_off(&cluster.others(leader)[..3]);
         // The leader steps down without a majority, so the outcome of the write is unknown.
         let answer = cluster.ask(leader, Request::Write(2), 2 * SECOND);
-        assert!(matches!(answer, Some(Ok(Err(Error::Deposed)))), "{answer:?}");
+        assert_matches!(answer, Some(Ok(Err(Error::Deposed))));
         cluster.cut_off(&[]);
         cluster.write(3);
         let journal = cluster.await_convergence();

@@ -1,5 +1,7 @@
 //! Tests of linearizable reads (§8 of the paper, and ReadIndex in §6.4 of the thesis).
 
+use std::assert_matches;
+
 use raft::{Config, Error, LogIndex, Payload, Reply, Request};
 
 use crate::journal::Journal;
@@ -32,7 +34,7 @@ fn section_8_a_deposed_leader_does_not_answer_reads() {
     let read = cluster.read(1);
     cluster.assert_pending(read);
     cluster.settle(&[1, 2, 3]);
-    assert!(matches!(cluster.answer(read), Some(Err(Error::NotLeader { .. }))));
+    assert_matches!(cluster.answer(read), Some(Err(Error::NotLeader { .. })));
 }
 
 /// Each read needs a new round. A reply to a message sent before the read arrived does not confirm leadership.
@@ -134,5 +136,5 @@ fn follower_redirects_to_the_leader_but_serves_local_reads() {
     let payloads: Vec<_> = entries.iter().map(|entry| entry.payload.clone()).collect();
     assert_eq!(payloads, [Payload::Noop, Payload::Command(10)]);
     let none = cluster.ask(2, Request::Committed { from: LogIndex::new(99), max: 10 });
-    assert!(matches!(cluster.answer(none), Some(Ok(Reply::Committed(list))) if list.is_empty()));
+    assert_matches!(cluster.answer(none), Some(Ok(Reply::Committed(list))) if list.is_empty());
 }

@@ -1,6 +1,8 @@
 //! Tests that a non-voter with a higher term does not disrupt the leader (§4.2.3 of the thesis). `mutants.rs` also runs
 //! the function that takes a `Config` with planted bugs.
 
+use std::assert_matches;
+
 use raft::{Appended, Change, Config, Error, Reply, Request, Term};
 
 use crate::journal::Journal;
@@ -43,7 +45,7 @@ pub(crate) fn pending_writes_complete(config: Config<Journal>) {
             cluster.settle(&EVERYONE);
             cluster.tick(1);
         }
-        assert!(matches!(cluster.answer(again), Some(Ok(Reply::Changed { .. }))));
+        assert_matches!(cluster.answer(again), Some(Ok(Reply::Changed { .. })));
         assert_eq!(cluster.node(4).leader(), Some(n(1)));
         assert_eq!(cluster.log(4), cluster.log(1));
         cluster.assert_safe();
@@ -103,7 +105,7 @@ fn higher_term_of_a_non_voter_does_not_interrupt_a_leadership_transfer() {
     cluster.settle(&[1, 4]);
     assert!(cluster.is_leader(1) && cluster.term(1) == 1);
     cluster.round(1, &EVERYONE);
-    assert!(matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2)));
+    assert_matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2));
     cluster.rounds(2, &EVERYONE, 2);
     assert!(cluster.is_leader(2) && cluster.term(2) == 10);
     cluster.assert_configuration(&[1, 2, 3, 4], "voters=(1 2 3) learners=(4)");

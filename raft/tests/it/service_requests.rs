@@ -1,5 +1,7 @@
 //! Tests of the limits and timers of backups and watches.
 
+use std::assert_matches;
+
 use cluster::Extended;
 use raft::backup::{Reply, Request};
 use raft::service::{ServiceReply, ServiceRequest};
@@ -27,7 +29,7 @@ fn check_exports<S: StateMachine>(mut nodes: Services<S>, state: &[u8]) {
     assert_eq!(nodes.backup(Request::Read { export: closed, offset: 0 }), Reply::Gone);
     assert!(begin(&mut nodes).is_some());
     let beyond = nodes.backup(Request::Read { export, offset: 3 });
-    assert!(matches!(beyond, Reply::Gone | Reply::Refused(_)), "{beyond:?}");
+    assert_matches!(beyond, Reply::Gone | Reply::Refused(_));
     for (offset, pause) in [(0, 0), (0, 59), (2, 2), (2, 0), (4, 0)] {
         nodes.run(pause * SECOND);
         let expected = Reply::Data(state[offset..state.len().min(offset + 2)].into());
@@ -60,7 +62,7 @@ fn idle_watch_is_held_for_half_a_second_and_an_isolated_node_redirects_it() {
     nodes.isolated = Some(3);
     for id in 1..=3 {
         let (begun, held) = (nodes.clock, nodes.ask(id, Extended::Extension(watch(1))));
-        assert!(matches!(nodes.call(id, watch(1)).into_released(), Ok(Err(Error::Overloaded))));
+        assert_matches!(nodes.call(id, watch(1)).into_released(), Ok(Err(Error::Overloaded)));
         match (id, nodes.wait(held).into_released()) {
             (1 | 2, Err(ServiceReply::Applied(new, at))) if new.is_empty() && at.get() == 1 => {}
             (3, Ok(Err(Error::NotLeader { leader: None }))) => {}

@@ -1,5 +1,7 @@
 //! Tests of client sessions, which give commands exactly-once semantics (§8 of the paper, §6.3 of the thesis).
 
+use std::assert_matches;
+
 use cluster::RequestId;
 use raft::{
     Config, Error, LogIndex, Record, Reply, Request, Sequence, SessionId, Submission, Term,
@@ -171,7 +173,7 @@ fn close(cluster: &mut ManualCluster, leader: u32, session: SessionId) {
     let request = cluster.ask(leader, Request::Close(session));
     cluster.settle(&ALL);
     let answer = cluster.answer(request);
-    assert!(matches!(answer, Some(Ok(Reply::Closed))), "{answer:?}");
+    assert_matches!(answer, Some(Ok(Reply::Closed)));
 }
 
 /// A closed session is removed on all nodes and frees its slot, so no live session is evicted in its place. Later

@@ -1,5 +1,6 @@
 //! Tests of recovering from a log that contains a command that cannot be decoded.
 
+use std::assert_matches;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::marker::PhantomData;
@@ -112,7 +113,7 @@ fn group_restarts_after_an_undecodable_command_is_skipped() {
     assert!(refusal.contains("skip::Old`"), "{refusal}");
 
     let wrong = skip::<Sum<Old>>(path.join("n1"), index.next());
-    assert!(matches!(wrong, Err(SkipError::Open(_))), "{wrong:?}");
+    assert_matches!(wrong, Err(SkipError::Open(_)));
     for node in ["n1", "n2", "n3"] {
         let skipped = skip::<Sum<Old>>(path.join(node), index).expect("present");
         assert!(skipped.backup.is_dir() && !skipped.is_in_snapshot, "{skipped:?}");
@@ -190,7 +191,7 @@ fn check_left_out(metadata: &NodeMetadata) {
     assert_eq!(mended, records(metadata, Old::Add, || Payload::Noop));
     drop(journal);
     let none = skip::<Sum<Old>>(&path, LogIndex::new(9));
-    assert!(matches!(none, Err(SkipError::NoEntry { .. })), "{none:?}");
+    assert_matches!(none, Err(SkipError::NoEntry { .. }));
 }
 
 #[test]

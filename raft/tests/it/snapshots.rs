@@ -1,5 +1,7 @@
 //! Tests of snapshots and log compaction (§7 of the paper, chapter 5 of the thesis) on a manually driven cluster.
 
+use std::assert_matches;
+
 use raft::{Config, Error, Identity, Install, Installed, LogIndex, Message, Record, Term};
 
 use crate::journal::Journal;
@@ -56,7 +58,7 @@ fn section_7_each_node_discards_the_entries_its_snapshot_covers() {
         assert_eq!(node.entry(LogIndex::new(10)), None);
         assert_eq!(cluster.values(id), (1..=13).collect::<Vec<_>>());
         let records = cluster.records(id);
-        assert!(matches!(&records[0], Record::Checkpoint(it) if it.position == at(1, 10)));
+        assert_matches!(&records[0], Record::Checkpoint(it) if it.position == at(1, 10));
         assert!(records.len() < 30, "n{id}: {} records", records.len());
     }
 }
@@ -255,7 +257,7 @@ fn former_leader_that_installs_a_snapshot_fails_its_pending_requests() {
     for request in asked {
         cluster.assert_failed(request, Error::Deposed);
     }
-    assert!(matches!(cluster.answer(read), Some(Err(Error::NotLeader { .. }))));
+    assert_matches!(cluster.answer(read), Some(Err(Error::NotLeader { .. })));
 }
 
 /// Chunks that are merely delayed are not resent, regardless of the number of heartbeats in the meantime.

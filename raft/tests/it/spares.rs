@@ -1,5 +1,6 @@
 //! Followers that the leader does not need for a majority.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::sim::{Options, Sim};
@@ -15,7 +16,7 @@ fn write(sim: &mut Sim<Raft<Counter>>, leader: NodeId, count: usize) -> Vec<Dura
     let mut write = || {
         let begun = sim.now();
         sim.submit(leader, Request::Write(Command::Increment));
-        assert!(matches!(sim.poll(begun + 10 * INTERVAL).unwrap().outcome, Ok(Ok(_))));
+        assert_matches!(sim.poll(begun + 10 * INTERVAL).unwrap().outcome, Ok(Ok(_)));
         sim.now().since(begun)
     };
     (0..count).map(|_| write()).collect()

@@ -1,5 +1,6 @@
 //! Tests that need real threads. They wait for conditions with a deadline, and never sleep.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use cluster::threads::{Options, Threads};
@@ -37,12 +38,12 @@ fn writes_and_reads_continue_after_a_leader_crash() {
     let client = cluster.caller();
     for value in 0..100 {
         let reply = client.ask(Request::Write(value), LIMIT).wait().unwrap().unwrap();
-        assert!(matches!(reply, Reply::Written { output, .. } if output == value as usize));
+        assert_matches!(reply, Reply::Written { output, .. } if output == value as usize);
     }
     let leader = await_leader(&mut cluster);
     cluster.inject(&Fault::Crash { node: leader }).unwrap();
     let reply = client.ask(Request::Read(()), LIMIT).wait().unwrap().unwrap();
-    assert!(matches!(&reply, Reply::Answer(values) if values.len() == 100), "{reply:?}");
+    assert_matches!(&reply, Reply::Answer(values) if values.len() == 100);
     client.ask(Request::Write(100), LIMIT).wait().unwrap().unwrap();
     cluster.inject(&Fault::Restart { node: leader }).unwrap();
     let deadline = Instant::now() + LIMIT;

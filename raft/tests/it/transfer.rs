@@ -1,5 +1,7 @@
 //! Tests of leadership transfer (§3.10 of the thesis).
 
+use std::assert_matches;
+
 use cluster::{Cluster as _, Node, RequestId};
 use raft::{Config, Error, Message, Raft, ReadLevel, Reply, Request, Response, Term};
 
@@ -18,7 +20,7 @@ fn is_timeout_now(message: &Message<u64>) -> bool {
 #[track_caller]
 fn check_redirect(response: Option<&Response<Journal>>, to: u32) {
     let response = response.expect("an answer");
-    assert!(matches!(response, Err(Error::Transferring { to: said }) if *said == n(to)));
+    assert_matches!(response, Err(Error::Transferring { to: said }) if *said == n(to));
     let redirect = <Raft<Journal> as Node>::redirect(response).expect("nothing was done");
     assert_eq!(redirect.to, Some(n(to)));
 }
@@ -33,7 +35,7 @@ pub(crate) fn transfer_bypasses_stickiness(config: Config<Journal>) {
     cluster.settle(&[1, 2, 3, 4, 5]);
     assert!(cluster.is_leader(3), "it was not elected");
     assert_eq!(cluster.term(3), 2);
-    assert!(matches!(cluster.answer(request), Some(Ok(Reply::Transferred { to })) if *to == n(3)));
+    assert_matches!(cluster.answer(request), Some(Ok(Reply::Transferred { to })) if *to == n(3));
     cluster.replicate(3, [11], &[1, 2, 3, 4, 5]);
     assert_eq!(cluster.log(1), [(1, 0), (1, 10), (2, 0), (2, 11)]);
     cluster.assert_safe();
@@ -134,11 +136,11 @@ fn timeout_now_is_accepted_only_from_the_current_leader() {
 fn leadership_transfer_validates_its_target_or_picks_the_most_up_to_date_follower() {
     let mut cluster = ManualCluster::new(3, config());
     let refused = cluster.ask(1, Request::Transfer { to: None });
-    assert!(matches!(cluster.answer(refused), Some(Err(Error::NotLeader { .. }))));
+    assert_matches!(cluster.answer(refused), Some(Err(Error::NotLeader { .. })));
     cluster.elect(1, &[2, 3]);
     cluster.replicate(1, [10], &[1, 3]);
     let own = hand_over(&mut cluster, 1);
-    assert!(matches!(cluster.answer(own), Some(Ok(Reply::Transferred { to })) if *to == n(1)));
+    assert_matches!(cluster.answer(own), Some(Ok(Reply::Transferred { to })) if *to == n(1));
     let strange = hand_over(&mut cluster, 9);
     cluster.assert_failed(strange, Error::NoSuchMember);
     // Without a target, the leader chooses the most up-to-date follower.
@@ -191,7 +193,7 @@ fn transfer_before_shutdown_avoids_an_election_timeout() {
         let Some(Ok(Ok(Reply::Transferred { to }))) = answer else { panic!("{answer:?}") };
         cluster.crash(leader);
         let written = cluster.ask(to, Request::Write(2), SECOND);
-        assert!(matches!(written, Some(Ok(Ok(Reply::Written { .. })))), "{written:?}");
+        assert_matches!(written, Some(Ok(Ok(Reply::Written { .. }))));
         let took = cluster.sim.now().since(before);
         assert!(took < 50 * MILLI, "seed {seed}: {took:?}");
         cluster.restart(leader);

@@ -4,6 +4,7 @@
 //! `mutants.rs` also runs the functions that take a `Config` with planted bugs. The simulator tests are in
 //! `witness_sim.rs`.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ fn paris_1986_a_witness_votes_and_holds_no_commands() {
     let open = cluster.ask(1, Request::Open);
     cluster.beat(1, &[2, 3], Duration::from_millis(100));
     cluster.assert_written(write);
-    assert!(matches!(cluster.answer(open), Some(Ok(Reply::Opened(_)))));
+    assert_matches!(cluster.answer(open), Some(Ok(Reply::Opened(_))));
     assert_eq!(payloads(&cluster, 3), [Payload::Noop, Payload::Withheld, Payload::Withheld]);
     assert_eq!(payloads(&cluster, 2), payloads(&cluster, 1));
     assert_eq!(cluster.node(3).last(), cluster.node(1).last());
@@ -116,7 +117,7 @@ pub(crate) fn witness_does_not_campaign(config: Config<Journal>) {
     cluster.assert_failed(transfer, refused(3));
     let transfer = cluster.ask(1, Request::Transfer { to: None });
     cluster.settle(&[1, 2, 3]);
-    assert!(matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2)));
+    assert_matches!(cluster.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2));
     cluster.assert_safe();
 }
 

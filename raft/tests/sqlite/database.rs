@@ -1,5 +1,6 @@
 //! The client of the ready-made machine.
 
+use std::assert_matches;
 use std::time::{Duration, UNIX_EPOCH};
 
 use raft::ReadLevel;
@@ -93,7 +94,7 @@ fn endless_query_blocks_nothing_and_ends_with_its_timeout_or_its_node() {
     let cluster = Cluster::with(USERS);
     let (db, endless) = (cluster.db(0), format!("{ENDLESS} SELECT max(i), ({COUNT}) FROM n"));
     let hasty = db.with_level(ReadLevel::Local).with_timeout(Duration::from_millis(100));
-    assert!(matches!(hasty.query::<i64>(&endless, ()).wait(), Err(Error::Call(_))));
+    assert_matches!(hasty.query::<i64>(&endless, ()).wait(), Err(Error::Call(_)));
     // A running query would keep SQLite from emptying its log.
     let outside = Connection::open(cluster.file(0)).unwrap();
     let is_busy =

@@ -1,5 +1,6 @@
 //! Tests on the real file system.
 
+use std::assert_matches;
 use std::fs;
 use std::io::IoSlice;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -157,7 +158,7 @@ fn oversized_records_and_batches_are_rejected() {
     let options = small().record_bytes_max(40_000).batch_bytes_max(64 << 10);
     let (mut wal, _) = Wal::open(directory.path(), options.clone(), |_| {}).expect("the log opens");
     let long = vec![1; 40_001];
-    assert!(matches!(wal.append(&long), Err(AppendError::TooLong { len: 40_001, max: 40_000 })));
+    assert_matches!(wal.append(&long), Err(AppendError::TooLong { len: 40_001, max: 40_000 }));
     wal.append(&long[1..]).expect("append succeeds");
     let full = Err(AppendError::BatchFull { max: 64 << 10 });
     assert_eq!(wal.append(&long[1..]), full);

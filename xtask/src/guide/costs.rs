@@ -109,8 +109,11 @@ pub(crate) fn table(pattern: Option<&str>) -> anyhow::Result<String> {
         let messages: Vec<u64> = costs.iter().map(|cost| cost.messages).collect();
         let syncs: Vec<u64> = costs.iter().map(|cost| cost.syncs).collect();
         let waits: Vec<String> = costs.iter().map(|cost| cost.waits.to_string()).collect();
-        let waits =
-            if waits.windows(2).all(|pair| pair[0] == pair[1]) { &waits[..1] } else { &waits };
+        let waits = if waits.array_windows().all(|[first, next]| first == next) {
+            &waits[..1]
+        } else {
+            &waits
+        };
         let cells = [listed(&messages), formula(&messages), formula(&syncs), waits.join("; ")];
         writeln!(text, "| {description} | {} |", cells.join(" | "))?;
     }

@@ -42,7 +42,7 @@ pub(crate) fn anchors(text: &str) -> Vec<String> {
 
 /// Returns the cells of `line` if it is a table row.
 pub(crate) fn cells(line: &str) -> Option<Vec<&str>> {
-    let row = line.trim().strip_prefix('|')?.strip_suffix('|')?;
+    let row = line.trim().strip_circumfix('|', '|')?;
     Some(row.split('|').map(str::trim).collect())
 }
 

@@ -197,6 +197,8 @@ fn integer(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::NodeId;
     use crate::program::cli::node;
@@ -298,7 +300,7 @@ mod tests {
         assert_eq!(parsed(&["put", key, "--", command[0], command[1]], &[]), Ok(expected));
         let file = tempfile::Builder::new().suffix(" ").tempfile().expect("a file");
         let run = parsed(&["run", "--file", file.path().to_str().expect("text")], &[]);
-        assert!(matches!(run, Ok(Program::Run { file: Some(path), .. }) if path == file.path()));
+        assert_matches!(run, Ok(Program::Run { file: Some(path), .. }) if path == file.path());
     }
 
     #[test]

@@ -194,10 +194,7 @@ impl<R: Clone> Ledger<R> {
         }
         owners.sort_unstable();
         owners.dedup();
-        while let Some(&(last, place)) = self.copying.front()
-            && last <= durable
-        {
-            self.copying.pop_front();
+        while let Some((_, place)) = self.copying.pop_front_if(|(last, _)| *last <= durable) {
             self.change(place, |account| account.originals = None);
         }
         owners

@@ -68,7 +68,7 @@ pub(crate) fn parse_id(text: &str) -> Result<NodeId, String> {
 /// Strips the white space, byte order mark and quotes that editors and environment files leave around a value.
 pub(crate) fn clean(text: &str) -> &str {
     let text = text.trim_start_matches('\u{feff}').trim();
-    let unquote = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+    let unquote = |quote| text.strip_circumfix(quote, quote);
     ['"', '\''].into_iter().find_map(unquote).map_or(text, str::trim)
 }
 

@@ -379,6 +379,8 @@ fn at_path(path: &Path, error: OpenError) -> OpenError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use wal::{Restart, SimDirectory};
 
     use super::{Journal, OpenError, Opened, Store, StoreError};
@@ -454,7 +456,7 @@ mod tests {
             let store: Box<dyn Store<String>> = Box::new(journal);
             Box::new(store).close().expect("the disk has no faults");
         });
-        assert!(matches!(lost, Err(OpenError::Corrupt { .. })), "{lost:?}");
+        assert_matches!(lost, Err(OpenError::Corrupt { .. }));
         // Without a clean close, the loss looks like a crash before the writes.
         assert_eq!(without_its_page(drop), Ok(Vec::new()));
     }
@@ -468,7 +470,7 @@ mod tests {
         journal.failure = Some("a record was not encoded".to_owned());
         let operations = directory.operations();
         let closed = Box::new(journal).close();
-        assert!(matches!(closed, Err(StoreError::Poisoned { .. })), "{closed:?}");
+        assert_matches!(closed, Err(StoreError::Poisoned { .. }));
         assert_eq!(directory.operations(), operations);
     }
 }

@@ -22,7 +22,7 @@ impl Url {
         };
         let text = text.trim_start_matches('\u{feff}').trim();
         // `docker run --env-file` keeps the quotes around a value.
-        let unquoted = ['"', '\''].iter().find_map(|&it| text.strip_prefix(it)?.strip_suffix(it));
+        let unquoted = ['"', '\''].iter().find_map(|&it| text.strip_circumfix(it, it));
         let text = unquoted.unwrap_or(text).trim_start_matches("jdbc:");
         let Some((scheme, rest)) = text.split_once(':').filter(|(scheme, _)| is_scheme(scheme))
         else {

@@ -153,7 +153,7 @@ impl Guard {
             let validity = guard.check();
             let was_held = guard.ticket.withdraw(guard.token).await;
             guard.session = None;
-            validity.and(was_held)?.then_some(()).ok_or_else(revoked)
+            validity.and(was_held)?.ok_or_else(revoked)
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The limits of exports, the roles of requests, and the state after a restore.
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime};
 
 use cluster::{Access, Boot, Effects, Extended, Members, Node, NodeId};
@@ -43,14 +44,14 @@ fn exports_are_limited_and_expire_without_progress() {
         Reply::Begun { export, .. } => export,
         reply => panic!("{reply:?}"),
     });
-    assert!(matches!(ask(&mut world, Request::Begin), Reply::Refused(_)));
+    assert_matches!(ask(&mut world, Request::Begin), Reply::Refused(_));
     assert_eq!(ask(&mut world, Request::Close { export: closed }), Reply::Closed);
-    assert!(matches!(ask(&mut world, Request::Begin), Reply::Begun { .. }));
+    assert_matches!(ask(&mut world, Request::Begin), Reply::Begun { .. });
     let read = |export, offset| Request::Read { export, offset };
-    assert!(matches!(ask(&mut world, read(used, u64::MAX)), Reply::Refused(_)));
+    assert_matches!(ask(&mut world, read(used, u64::MAX)), Reply::Refused(_));
     for _ in 0..2 {
         world.run_for(31 * SECOND);
-        assert!(matches!(ask(&mut world, read(used, 0)), Reply::Data(_)));
+        assert_matches!(ask(&mut world, read(used, 0)), Reply::Data(_));
     }
     assert_eq!(ask(&mut world, read(idle, 0)), Reply::Gone);
 }
@@ -72,7 +73,7 @@ fn restored_lease_lasts_one_ttl_and_cannot_be_renewed() {
     );
     let renew = Action::Renew { resource: lock.resource, owner: lock.owner, token, ttl: SECOND };
     let outcome = table.apply_action(table.time(), &renew).outcome;
-    assert!(matches!(outcome, Outcome::Answer(Err(Error::StaleToken { .. }))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Answer(Err(Error::StaleToken { .. })));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! One scenario for each rule of the service.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::{Extended, Fault};
@@ -190,7 +191,7 @@ fn full_cluster_accepts_only_writes_that_do_not_grow() {
             state,
         )
     };
-    assert!(matches!(check(&state, "new"), Err(Refusal::Full(_))));
+    assert_matches!(check(&state, "new"), Err(Refusal::Full(_)));
     assert_eq!(check(&state, "0"), Ok(()));
     state.records.write(&record("0", 1, &[]), 2);
     assert_eq!(check(&state, "new"), Ok(()));

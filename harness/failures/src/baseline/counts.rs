@@ -43,7 +43,7 @@ impl Counts {
         self.add("calls unknown", unknown as u64);
         let waited: Duration = served.iter().map(|it| it.returned.since(it.invoked)).sum();
         self.add(LATENCY, waited.as_micros() as u64 / served.len().max(1) as u64);
-        let gaps = served.windows(2).map(|it| it[1].returned.since(it[0].returned));
+        let gaps = served.array_windows().map(|[first, next]| next.returned.since(first.returned));
         self.add(OUTAGE, gaps.max().unwrap_or_default().as_millis() as u64);
     }
 }

@@ -341,7 +341,7 @@ impl<S: RegisterMachine> NativeClient<Service<S>> for LogClient {
                     }
                 }
                 let indexes: Vec<u64> = entries.iter().map(|entry| entry.index.get()).collect();
-                let is_whole = indexes.windows(2).all(|pair| pair[0] + 1 == pair[1]);
+                let is_whole = indexes.array_windows().all(|[first, next]| first + 1 == *next);
                 let fits =
                     indexes.len() <= max && indexes.first().is_none_or(|it| *it >= from.get());
                 if is_whole && fits {

@@ -301,7 +301,7 @@ impl<I: ProcessDriver> Cluster<I> {
         self.crash(place);
         let dir = self.network.specs()[place].dir.clone();
         let wiped = self.network.with_disk(place, || empty(&dir));
-        wiped.and_then(|it| it).map_err(|_| "it cannot be emptied")
+        wiped.flatten().map_err(|_| "it cannot be emptied")
     }
 
     fn disk(&mut self, place: usize, fault: &Fault, disk: DiskFault) -> Injected {
@@ -340,7 +340,7 @@ impl<I: ProcessDriver> Cluster<I> {
         let dir = &self.network.specs()[place].dir;
         let driver = &self.driver;
         let rotten = self.network.with_disk(place, || driver.rot(dir, at_ppm, damage));
-        rotten.and_then(|it| it).map_err(|_| "its files cannot be changed")
+        rotten.flatten().map_err(|_| "its files cannot be changed")
     }
 
     fn apply(&mut self, fault: &Fault) -> Injected {

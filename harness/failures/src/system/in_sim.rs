@@ -292,7 +292,7 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
     fn control_messages(&mut self, delivery: Delivery) -> Result<(), Unsupported> {
         let check = |was_held: bool, number: u64| {
             let fault = format!("the step for message {number}");
-            was_held.then_some(()).ok_or(Unsupported { fault, reason: "the message is not held" })
+            was_held.ok_or(Unsupported { fault, reason: "the message is not held" })
         };
         match delivery {
             Delivery::Hold => self.sim.hold_messages(),

@@ -14,7 +14,6 @@ use kube::api::{Api, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use redis::Script;
 use redis::aio::MultiplexedConnection;
-use rustix::fs::{FlockOperation, flock};
 use tokio_postgres::{NoTls, Statement};
 
 use crate::locker::{Connecting, Locker, Subject, connect_to_etcd, erase, open};
@@ -39,12 +38,12 @@ impl Locker for LockFile {
             let file = Arc::clone(&self.0);
             let write = move || {
                 if is_acquire {
-                    flock(&file, FlockOperation::LockExclusive)?;
+                    file.lock()?;
                 }
                 file.write_all_at(contents, 0)?;
                 file.sync_data()?;
                 if !is_acquire {
-                    flock(&file, FlockOperation::Unlock)?;
+                    file.unlock()?;
                 }
                 anyhow::Ok(())
             };

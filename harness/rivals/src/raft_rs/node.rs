@@ -183,7 +183,8 @@ impl RaftRs {
         for (position, Saved { hard, entries }) in records.iter().enumerate() {
             let corrupt = |problem: String| CorruptRecords { node: id, position, problem };
             if let Some(first) = entries.first() {
-                let in_order = entries.windows(2).all(|pair| pair[0].index + 1 == pair[1].index);
+                let in_order =
+                    entries.array_windows().all(|[first, next]| first.index + 1 == next.index);
                 if first.index == 0 || first.index > last + 1 || !in_order {
                     return Err(corrupt(format!(
                         "entries from {} do not follow {last}",
@@ -285,10 +286,9 @@ impl RaftRs {
 
     fn answer_reads(&mut self, out: &mut EffectsOf<Self>) {
         let applied = self.applied;
-        let confirmed = |round: &Round| round.index.is_some_and(|index| index <= applied);
-        while self.reads.rounds.front().is_some_and(confirmed) {
-            let round = self.reads.rounds.pop_front();
-            for (request, key) in round.into_iter().flat_map(|round| round.reads) {
+        let confirmed = |round: &mut Round| round.index.is_some_and(|index| index <= applied);
+        while let Some(round) = self.reads.rounds.pop_front_if(confirmed) {
+            for (request, key) in round.reads {
                 out.respond_now(request, Ok(Outcome::Value(self.replica.read(key))));
             }
         }
@@ -336,8 +336,7 @@ impl RaftRs {
             self.replica.apply((entry.term, entry.index), write);
             self.applied = entry.index;
             // `proposals` contains only entries of the current term of leadership. See `fail_if_deposed`.
-            let awaited = self.proposals.front().is_some_and(|(at, _)| *at == entry.index);
-            if let Some((_, request)) = awaited.then(|| self.proposals.pop_front()).flatten() {
+            if let Some((_, request)) = self.proposals.pop_front_if(|(at, _)| *at == entry.index) {
                 let own = self.leads == Some(entry.term);
                 let answer = if own { Ok(Outcome::Written) } else { Err(Refusal::Unknown) };
                 out.respond_now(request, answer);

@@ -218,7 +218,7 @@ impl<R: BufRead> Reader<R> {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.note_read(&line);
-        let number = line.strip_prefix(&[mark]).and_then(|it| it.strip_suffix(b"\r\n"));
+        let number = line.strip_circumfix(&[mark], b"\r\n");
         let number = number.and_then(|it| std::str::from_utf8(it).ok()?.parse().ok());
         number.filter(|&it| it < BYTES_MAX).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use cluster::Members;
 use cluster::call::CallError;
 use cluster::threads::{Options, Threads};
@@ -89,7 +91,7 @@ fn replies_fill_up_exactly_to_the_size_limit() {
         put("byte", 1);
         assert_eq!(ask(frontend, "MGET none byte"), Reply::Array(vec![Reply::Nil, text("x")]));
         let full = format!("MGET{}", " eighth".repeat(8));
-        assert!(matches!(ask(frontend, &full), Reply::Array(values) if values.len() == 8));
+        assert_matches!(ask(frontend, &full), Reply::Array(values) if values.len() == 8);
         assert!(ask(frontend, &format!("{full} byte")) == Reply::too_long());
     });
 }

@@ -1,5 +1,7 @@
 //! The client's side of watches. The failure suite checks the nodes' replies under faults.
 
+use std::assert_matches;
+
 use cluster::call::Call;
 use raft::service::{Watch, WatchError};
 use raft::{Client, LogIndex};
@@ -42,7 +44,7 @@ fn watch_behind_the_log_fails_and_a_read_gives_a_new_start() {
     let nodes = Nodes::with_rows(100);
     (0..3).for_each(|place| nodes.await_compaction(place));
     let (applied, watch) = next(nodes.client.watch(LogIndex::ZERO));
-    assert!(matches!(applied, Err(WatchError::Lagged { .. })), "{applied:?}");
+    assert_matches!(applied, Err(WatchError::Lagged { .. }));
     assert_eq!(watch.position(), LogIndex::ZERO);
 
     let (index, rows) = nodes.client.read_indexed(COUNT.into()).wait().unwrap();

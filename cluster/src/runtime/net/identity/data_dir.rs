@@ -361,6 +361,7 @@ fn unreadable(directory: &Path, problem: impl Into<String>) -> DataDirError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs;
 
     use super::*;
@@ -463,7 +464,7 @@ mod tests {
         fs::write(directory.path().join(FILE), old).expect("it is written");
         assert_eq!(own(directory.path()).expect("its own"), (Incarnation::new(8), true));
         let refused = next_incarnation(directory.path(), "orders", 1, "dlock");
-        assert!(matches!(refused, Err(DataDirError::Foreign { .. })), "{refused:?}");
+        assert_matches!(refused, Err(DataDirError::Foreign { .. }));
     }
 
     #[test]

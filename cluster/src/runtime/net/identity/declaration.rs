@@ -72,8 +72,8 @@ pub(crate) fn declared(
     settings: &Settings,
     is_empty: bool,
 ) -> Result<Vec<(&'static str, String)>, InvalidConfig> {
-    let shorten = |value: &str| match (0..=VALUE_MAX).rev().find(|&at| value.is_char_boundary(at)) {
-        Some(at) if at < value.len() => {
+    let shorten = |value: &str| match value.floor_char_boundary(VALUE_MAX) {
+        at if at < value.len() => {
             format!("{}… {:x}", &value[..at], xxh3_64(value.as_bytes()))
         }
         _ => value.to_owned(),

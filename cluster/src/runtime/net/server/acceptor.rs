@@ -132,10 +132,7 @@ impl Acceptor {
         if self.accept_at.is_some_and(|at| at <= cx.now) {
             self.accept_at = self.accept(cx, until);
         }
-        while let Some(&(until, token)) = self.handshakes.front()
-            && until <= cx.now
-        {
-            self.handshakes.pop_front();
+        while let Some((_, token)) = self.handshakes.pop_front_if(|(until, _)| *until <= cx.now) {
             self.overdue(cx, token);
         }
         if let Some(tls) = &self.context.net.tls

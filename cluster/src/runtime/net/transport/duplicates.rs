@@ -47,9 +47,8 @@ impl Duplicates {
     pub(super) fn contains(&mut self, frame: &[u8], clock: impl FnOnce() -> Instant) -> bool {
         let Some(header) = self.header(frame) else { return false };
         let now = clock();
-        while let Some((arrived, _)) = self.sent.front().filter(|it| it.1 + TRANSIT <= now) {
-            self.all.remove(arrived);
-            self.sent.pop_front();
+        while let Some((arrived, _)) = self.sent.pop_front_if(|it| it.1 + TRANSIT <= now) {
+            self.all.remove(&arrived);
         }
         self.all.contains(header)
     }
@@ -65,9 +64,8 @@ impl Duplicates {
     /// Records that `count` further bytes have been written.
     pub(super) fn advance(&mut self, count: usize, clock: impl Fn() -> Instant) {
         self.written += count as u64;
-        while let Some(&(header, _)) = self.unwritten.front().filter(|it| it.1 <= self.written) {
+        while let Some((header, _)) = self.unwritten.pop_front_if(|it| it.1 <= self.written) {
             self.sent.push_back((header, clock()));
-            self.unwritten.pop_front();
         }
     }
 }

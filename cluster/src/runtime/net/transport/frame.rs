@@ -126,8 +126,7 @@ pub(crate) fn append(
 
 /// Appends a refusal frame. In every protocol version, the body is a reason byte followed by human-readable text.
 pub(crate) fn append_refusal(refused: &Refused, out: &mut Vec<u8>) {
-    let cut = (0..GREETING_MAX).rev().find(|&cut| refused.detail.is_char_boundary(cut));
-    let detail = &refused.detail[..cut.unwrap_or(0)];
+    let detail = &refused.detail[..refused.detail.floor_char_boundary(GREETING_MAX - 1)];
     let written = |body: &mut Vec<u8>| {
         body.push(refused.reason as u8);
         body.extend_from_slice(detail.as_bytes());

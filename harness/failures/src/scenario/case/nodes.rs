@@ -52,7 +52,7 @@ impl de::Visitor<'_> for NodeVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Node, E> {
-        let digits = text.strip_prefix(['n', 'N']).unwrap_or(text);
+        let digits = text.trim_prefix(['n', 'N']);
         Ok(digits.parse().map_or_else(|_| Node::Name(text.to_owned()), Node::Number))
     }
 }

@@ -50,7 +50,7 @@ fn no_snapshots() -> StorageIOError<u64> {
 
 impl<C: TypeConfig, A: Application<C>> RaftSnapshotBuilder<C> for StateMachine<A> {
     async fn build_snapshot(&mut self) -> StorageResult<Snapshot<C>> {
-        A::STATELESS.then_some(()).ok_or_else(no_snapshots)?;
+        A::STATELESS.ok_or_else(no_snapshots)?;
         let (last_log_id, last_membership) = (self.last, self.membership.clone());
         let snapshot_id = format!("{last_log_id:?}");
         let meta = SnapshotMeta { last_log_id, last_membership, snapshot_id };
@@ -99,7 +99,7 @@ impl<C: TypeConfig, A: Application<C>> RaftStateMachine<C> for StateMachine<A> {
         meta: &SnapshotMeta<u64, EmptyNode>,
         _: Box<Cursor<Vec<u8>>>,
     ) -> StorageResult<()> {
-        A::STATELESS.then_some(()).ok_or_else(no_snapshots)?;
+        A::STATELESS.ok_or_else(no_snapshots)?;
         (self.last, self.membership) = (meta.last_log_id, meta.last_membership.clone());
         Ok(())
     }
