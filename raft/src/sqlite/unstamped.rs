@@ -75,7 +75,9 @@ impl Unstamped {
         let output = guarded(|| Ok(self.execute(machine, index, command)?))
             .map_err(|it| CommandFailure(index, it))?;
         if !self.connection.db.is_autocommit() {
-            self.pending.push((index, postcard::to_vec(command).map_err(|it| it.to_string())?));
+            let mut encoded = Vec::new();
+            cluster::encoding::encode(command, &mut encoded)?;
+            self.pending.push((index, encoded));
         }
         Ok(output)
     }
