@@ -37,7 +37,7 @@ pub(super) fn macos(_: &Builds) -> anyhow::Result<()> {
     // The rivals of `lockbench` need OpenSSL's headers for the target.
     check.args(["--workspace", "--exclude", "lockbench", "--all-features", "--all-targets"]);
     // A check links nothing, so the dependencies' C code is not compiled. That would need Apple's SDK.
-    check.env("TARGET_CC", "true").env("TARGET_AR", "true");
+    check.envs(["TARGET_CC", "TARGET_CXX", "TARGET_AR"].map(|tool| (tool, "true")));
     Ok(step("cargo check for macOS", &mut check)?)
 }
 
