@@ -12,6 +12,8 @@ use crate::message::Request;
 
 /// The delay before an unanswered request is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The longest wait for the replies that explain a failure. A node that hangs would otherwise double the timeout.
+const DIAGNOSIS_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(super) struct Link {
@@ -56,8 +58,9 @@ impl Link {
     /// Returns `Unsupported` if the node replies only to the requests of a `Bully` node, and `error` otherwise.
     pub(super) async fn diagnose(&self, error: CandidateError) -> CandidateError {
         let [plain, extended] =
-            [Request::Leader.into(), Extended::Extension(CandidateRequest::Observe)]
-                .map(|request| self.caller.call(self.node, request, self.timeout));
+            [Request::Leader.into(), Extended::Extension(CandidateRequest::Observe)].map(
+                |request| self.caller.call(self.node, request, self.timeout.min(DIAGNOSIS_MAX)),
+            );
         match (plain.await, extended.await) {
             (Ok(_), Err(_)) => CandidateError::Unsupported,
             _ => error,
