@@ -110,6 +110,7 @@ impl Locks {
 
     /// Returns a clone of this client whose calls time out after `timeout`, including their retries. The default is 5 s.
     ///
+    /// [`Locks::try_acquire`] may take twice as long, because it cancels an attempt that gets no reply.
     /// [`Locks::acquire`] takes its own timeout, and uses this value only to cancel an attempt.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {

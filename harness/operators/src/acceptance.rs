@@ -81,9 +81,11 @@ fn tests(site: &Site) -> Vec<Test> {
         (1, ("an outage is reported wrongly", failover::check_outage)),
         (1, ("a change of the members misbehaves", members::check)),
         (is_raft + is_dlock + is_quorum, ("a backup misbehaves", backups::check)),
+        (is_dlock * (1 - has_tls), ("an abandoned backup is kept", backups::check_abandoned)),
         (1, ("the cluster misbehaves under load", load::check)),
         // The nodes of `raft` and the Redis ports are clients of the other nodes.
         (1 - is_raft.max(has_redis), ("a full node misbehaves", limits::check_clients)),
+        (has_redis, ("a full Redis port misbehaves", limits::check_redis_clients)),
         (
             is_raft * has_redis + is_dlock + is_quorum,
             ("a size limit is wrong", limits::check_sizes),

@@ -1,18 +1,26 @@
-//! Checks that a backup is either complete, or fails and leaves nothing behind.
+//! Checks that a backup is either complete, or fails and leaves nothing behind on the disk or the leader.
 
 use std::io;
+use std::time::Duration;
 
 use anyhow::ensure;
+use cluster::call::Caller;
 use machines::Tree;
-use raft::backup::Reader;
+use platform::thread::sleep;
+use raft::backup::{Reader, download_from};
 
-use super::{Outcome, Tester, judge, same};
+use super::{Outcome, Tester, in_threads, judge, same};
 use crate::certificates::READER;
+use crate::clients::Application;
 use crate::program::Program;
-use crate::site::wait;
+use crate::site::{SECOND, wait};
 
 const DIRECTORY: &str = "/backups";
 const FILE: &str = "/backups/maps";
+/// The number of backups that a leader serves at once.
+const DOWNLOADS_MAX: u64 = 4;
+/// The time after which a leader has ended a stalled download.
+const EXPIRY: Duration = Duration::from_secs(62);
 
 pub(super) fn check(tester: &mut Tester) -> Outcome {
     let (site, terminal) = (tester.site.clone(), tester.site.machine(0));
@@ -47,4 +55,40 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         ensure!(summary.starts_with(&format!("{size} bytes ")), "{size} bytes give {summary:?}");
     }
     Ok(())
+}
+
+/// Abandons as many downloads as the leader of `dlock` allows. It must refuse another backup until they expire.
+///
+/// The site must have no roles, because its applications may not make backups.
+pub(super) fn check_abandoned(tester: &mut Tester) -> Outcome {
+    let site = tester.site.clone();
+    // An interrupted procedure may have abandoned a download too.
+    sleep(EXPIRY);
+    site.note(format_args!("# {DOWNLOADS_MAX} backups hang"));
+    let downloads: Application = Application::start(&site, |site| {
+        in_threads(site, DOWNLOADS_MAX, |site, _| {
+            let caller = Caller::<dlock::ServiceNode>::over(site.connect(&site.contacts(0))?);
+            Ok(download_from(&caller, 10 * SECOND, Hung).map(drop)?)
+        })
+    });
+    sleep(5 * SECOND);
+    drop(downloads);
+    tester.expect("backup -", site.program.negative_code(), &["backups are in progress"])?;
+    sleep(EXPIRY);
+    tester.expect("backup -", 0, &[]).map(drop)
+}
+
+/// A file on a disk that hangs.
+struct Hung;
+
+impl io::Write for Hung {
+    fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+        loop {
+            sleep(EXPIRY);
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

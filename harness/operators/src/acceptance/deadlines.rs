@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::NodeId;
 use cluster::call::Caller;
 use machines::{Exit, Process};
 use quorum::{Condition, Key};
@@ -29,13 +30,18 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     ended.and_then(|()| tester.start(&[]))
 }
 
-/// Connects, lets the `nodes` hang, and makes a few calls. Electors serve only campaigns, which have no timeout here.
+/// Connects, lets the `nodes` hang, and makes a few calls. A campaign has no timeout.
 fn check_calls(site: &Site, timeout: Duration, nodes: &[Process]) -> Outcome {
     let (contacts, hang) = (site.contacts(0), || nodes.iter().for_each(|it| it.set_frozen(true)));
     match site.program {
         Program::Bully if site.options.contains("--candidates") => {
+            let (caller, id) =
+                (Caller::over(site.connect(&contacts)?), site.members().into_keys().next());
+            let candidate = bully::Candidate::new(caller, NodeId::new(id.context("no member")?));
             hang();
-            Ok(())
+            // The candidate then checks whether its node is an `Elector`.
+            let leader = || candidate.with_timeout(timeout).leader().wait();
+            fails_after("leader", timeout + timeout.min(SECOND), SLACK, leader)
         }
         Program::Bully => {
             let election = bully::Election::new(Caller::over(site.connect(&contacts)?), timeout);
@@ -51,7 +57,11 @@ fn check_calls(site: &Site, timeout: Duration, nodes: &[Process]) -> Outcome {
         Program::Dlock => {
             let [locks] = locks::owners(site)?.map(|it| it.with_timeout(timeout));
             hang();
-            times_out("info", timeout, || locks.info("late").wait())
+            times_out("info", timeout, || locks.info("late").wait())?;
+            times_out("list", timeout, || locks.list().wait())?;
+            // The cancellation of the attempt has a timeout of its own.
+            let acquire = || locks.try_acquire("late", Some(SECOND)).wait();
+            fails_after("try_acquire", 2 * timeout, 2 * SLACK, acquire)
         }
         Program::Quorum => {
             let store = store::store(site)?.with_timeout(timeout);
@@ -70,11 +80,20 @@ fn times_out<T: Debug, E>(
     timeout: Duration,
     call: impl FnOnce() -> Result<T, E>,
 ) -> Outcome {
+    fails_after(name, timeout, SLACK, call)
+}
+
+fn fails_after<T: Debug, E>(
+    name: &str,
+    expected: Duration,
+    slack: Duration,
+    call: impl FnOnce() -> Result<T, E>,
+) -> Outcome {
     let start = platform::now();
     let (output, elapsed) = (call().ok(), platform::since(start));
     ensure!(
-        output.is_none() && elapsed.abs_diff(timeout) < SLACK,
-        "`{name}` with a timeout of {timeout:?} returns {output:?} after {elapsed:?}"
+        output.is_none() && elapsed.abs_diff(expected) < slack,
+        "`{name}` returns {output:?} after {elapsed:?}, expected an error after {expected:?}"
     );
     Ok(())
 }

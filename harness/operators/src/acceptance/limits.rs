@@ -13,6 +13,7 @@ use super::redis::Client;
 use super::{Outcome, Tester, locks, row, same};
 use crate::clients::{Application, Connection};
 use crate::program::Program;
+use crate::redis;
 use crate::site::{HostId, SECOND, Site, WITHOUT};
 
 /// The lowest `--value-max`, in bytes.
@@ -68,6 +69,27 @@ pub(super) fn check_clients(tester: &mut Tester) -> Outcome {
         ensure!(refusals() > before, "n{id} does not count the refusal");
         drop(clients);
         tester.eventually(|| same("whether the node is still full", is_refused()?, false))
+    })
+}
+
+/// Like [`check_clients`], for the Redis port.
+pub(super) fn check_redis_clients(tester: &mut Tester) -> Outcome {
+    let ((_, host), max) = (tester.any_member(), tester.rng.within(1..=4));
+    with_options(tester, &[host], &format!("--redis-clients-max {max}"), |tester| {
+        tester.apply(move |site, _| {
+            let open = |_| Client::open(site, host);
+            let mut clients = (0..max).map(open).collect::<Outcome<Vec<_>>>()?;
+            let ping = |client: &mut Client| same("PING", client.ask("PING")?, ["PONG"]);
+            clients.iter_mut().try_for_each(ping)?;
+            // A request could reset the connection before the refusal is read.
+            let refusal = redis::Connection::open(site, host)?.receive(1)?;
+            let expected = redis::Frame::Error("ERR max number of clients reached".to_owned());
+            same("the greeting of a surplus client", refusal, [expected])?;
+            clients.iter_mut().try_for_each(ping)?;
+            clients.pop();
+            sleep(SECOND);
+            ping(&mut Client::open(site, host)?)
+        })
     })
 }
 

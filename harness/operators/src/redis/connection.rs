@@ -45,7 +45,7 @@ impl Connection {
     }
 
     /// Returns the replies to all `count` commands in flight.
-    pub(super) fn receive(&mut self, count: usize) -> io::Result<Vec<Frame>> {
+    pub(crate) fn receive(&mut self, count: usize) -> io::Result<Vec<Frame>> {
         self.receive_within(count, TIMEOUT)
     }
 

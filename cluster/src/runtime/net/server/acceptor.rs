@@ -142,10 +142,25 @@ impl Acceptor {
             self.check_certificate = Some(cx.now + CERTIFICATE_CHECK);
         }
         self.context.answers.flush();
+        // Counting takes too long with the thousands of connections that real servers may have.
+        debug_assert!(!platform::is_simulated() || self.has_exact_counts());
         let is_done = self.unread.is_empty() && self.unread_handshakes.is_empty();
         let unread = (!is_done).then_some(cx.now);
         let overdue = self.handshakes.front().map(|(until, _)| *until);
         [unread, self.accept_at, overdue, self.check_certificate].into_iter().flatten().min()
+    }
+
+    /// Returns `true` if each connection is counted once, according to its state.
+    fn has_exact_counts(&self) -> bool {
+        let counts =
+            self.inbound.values().fold((0, 0), |(handshakes, clients), it| match it.state {
+                InboundState::Handshaking(_) | InboundState::Closing(_) => {
+                    (handshakes + 1, clients)
+                }
+                InboundState::Client(_) => (handshakes, clients + 1),
+                InboundState::Peer(_) => (handshakes, clients),
+            });
+        counts == (self.handshakes_count, self.clients_count)
     }
 
     /// Returns the peers that have connected since the last call.

@@ -35,6 +35,8 @@ impl Cache {
             }
             entries.sources.insert(digest.clone(), source);
             entries.order.push_back(digest.clone());
+            let bytes = || entries.sources.values().map(Bytes::len).sum::<usize>();
+            debug_assert!(!platform::is_simulated() || entries.bytes == bytes());
         }
         digest
     }
