@@ -152,7 +152,8 @@ impl<N: Inner> Node for Reconfigurable<N> {
             next_change_at: Timestamp::ZERO,
         };
         node.forward(effects, out, N::split);
-        let voters = node.voters().cloned();
+        let (voters, stamp) = (node.voters().cloned(), node.stamp());
+        node.inner.core_mut().note_epoch(stamp.epoch);
         node.step_core(out, |core, out| core.set_voters(voters.as_ref(), now.monotonic, out));
         Ok(node)
     }

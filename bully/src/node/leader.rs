@@ -197,7 +197,7 @@ impl Bully {
     }
 
     /// Ends the leadership, if any, and releases the voters. Neither this node nor a client acts in that epoch again.
-    pub(crate) fn end_leadership(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
+    pub(super) fn end_leadership(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let Some(Leadership { epoch, exit, .. }) = self.leadership.take() else { return };
         let Retirement { successor, resignations } = exit.unwrap_or_default();
         self.released = Some((self.id, epoch));

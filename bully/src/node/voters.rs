@@ -1,8 +1,8 @@
 //! The operations through which a `Reconfigurable` node changes the voters of its inner node.
 
-use cluster::{EffectsOf, Members, NodeId, Timestamp};
+use cluster::{EffectsOf, Epoch, Members, NodeId, Timestamp};
 
-use super::{Bully, REST_TIMEOUTS};
+use super::{Bully, EPOCH_MAX, REST_TIMEOUTS};
 use crate::lease::Lease;
 use crate::message::Message;
 
@@ -50,6 +50,18 @@ impl Bully {
     /// Lets the node campaign and lead until the given time, even if its `Elector` has no candidate.
     pub(crate) fn volunteer_until(&mut self, until: Timestamp) {
         self.volunteers_until = until;
+    }
+
+    /// Makes this node campaign only above `epoch`, so that a set that it writes as the leader is the newest.
+    pub(crate) fn note_epoch(&mut self, epoch: Epoch) {
+        if epoch <= EPOCH_MAX {
+            self.seen = self.seen.max(epoch);
+        }
+    }
+
+    /// Steps down as soon as all granted leads have expired.
+    pub(crate) fn step_down(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
+        self.give_way(None, None, now, out);
     }
 
     /// Steps down, and stays out of elections as after a resignation.

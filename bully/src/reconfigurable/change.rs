@@ -46,7 +46,7 @@ use crate::node::REST_TIMEOUTS;
 
 // Exchanging sets.
 impl<N: Inner> Reconfigurable<N> {
-    fn stamp(&self) -> Stamp {
+    pub(super) fn stamp(&self) -> Stamp {
         self.written.as_ref().map(|it| it.stamp).unwrap_or_default()
     }
 
@@ -83,10 +83,14 @@ impl<N: Inner> Reconfigurable<N> {
             (Some(epoch), Some(own)) if epoch > newer.stamp.epoch => {
                 self.write(epoch, own.clone(), now, out);
             }
-            // If this node was elected, a later leader has written the set, so the lease has expired.
+            // If this node was elected, a later leader has written the set, so the lease has expired. The exception is
+            // a set from an earlier cluster with the same nodes, so granted leads must still be allowed to expire.
             _ => {
-                self.step_core(out, |core, out| core.end_leadership(now, out));
-                self.adopt(newer, now, out);
+                self.step_core(out, |core, out| core.step_down(now, out));
+                // Otherwise the next message brings the set again.
+                if self.core().elected_epoch().is_none() {
+                    self.adopt(newer, now, out);
+                }
             }
         }
     }
@@ -98,6 +102,7 @@ impl<N: Inner> Reconfigurable<N> {
 
     fn adopt(&mut self, voters: VoterSet, now: Timestamp, out: &mut EffectsOf<Self>) {
         let nodes = voters.nodes.clone();
+        self.inner.core_mut().note_epoch(voters.stamp.epoch);
         self.written = Some(voters);
         self.persist(out);
         self.step_core(out, |core, out| core.set_voters(Some(&nodes), now, out));

@@ -7,7 +7,10 @@ use bully::VoterRequest::{Add, Remove};
 use bully::{Config, Elector, Reconfigurable, ReconfigurableConfig, VoterReply, VoterRequest};
 use cluster::sim::{Options, Sim};
 use cluster::testing::Machine;
-use cluster::{Cluster, Effect, Effects, Extended, Fault, Input, Members, Node, NodeId};
+use cluster::{
+    Cluster, Effect, Effects, Epoch, Extended, Fault, Input, Members, Node, NodeId, RequestId,
+    encoding,
+};
 
 const STEP: Duration = Duration::from_millis(20);
 
@@ -147,4 +150,37 @@ fn node_on_a_replaced_disk_recovers_the_voters_and_waits_for_every_listed_node()
             None => assert_eq!(node.core().promised(), sim.node(n(3)).unwrap().core().promised()),
         }
     }
+}
+
+/// A node of an emptied cluster can pass on its set, whose epoch the new cluster has not reached.
+#[test]
+fn leader_outlasts_its_leads_before_it_adopts_the_voters_of_an_earlier_cluster() {
+    let (mut clock, mut machine) =
+        (five::<Reconfigurable>(), Machine::<Reconfigurable>::with_disk(vec![]));
+    let (sole, both) = (Members::first(1).unwrap(), Members::first(2).unwrap());
+    let config = ReconfigurableConfig::new(Config::default(), sole);
+    machine.boot(&config, (n(1), &both), clock.clock(n(1)), 1).unwrap();
+    // Passes `input`, lets `steps` pass, and returns the epoch in which the node is elected.
+    let mut run = |input, steps| {
+        let mut effects = Vec::new();
+        machine.handle(clock.clock(n(1)), input);
+        for _ in 0..steps {
+            machine.sync(clock.clock(n(1)), usize::MAX);
+            machine.flush(clock.clock(n(1)), &mut effects);
+            pass(&mut clock, 1);
+            machine.handle(clock.clock(n(1)), Input::Timer);
+        }
+        machine.node().unwrap().core().elected_epoch().map(Epoch::get)
+    };
+    let earlier = || {
+        let (stamp, mut bytes) = ((25_u64, 1_u64), Vec::new());
+        encoding::encode(&(stamp, vec![n(1)], None::<()>), &mut bytes).unwrap();
+        Input::Message { from: n(2), body: Extended::Extension(encoding::read(&bytes).unwrap()) }
+    };
+    assert_eq!(run(Input::Timer, 200), Some(1));
+    let lead = Input::Request { id: RequestId::new(0, 1), body: bully::Request::Lead.into() };
+    assert_eq!(run(lead, 1), Some(1));
+    assert_eq!(run(earlier(), 1), Some(1));
+    assert_eq!(run(Input::Timer, 200), Some(2));
+    assert_eq!(run(earlier(), 200), Some(26));
 }
