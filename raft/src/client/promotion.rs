@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::NodeId;
+use cluster::{NodeId, Role};
 
 use crate::{CallError, CallErrorKind, Change, Handle, StateMachine};
 
@@ -22,7 +22,12 @@ impl<S: StateMachine> Handle<S> {
     /// Makes the joining node `here` a voter, or renews it if it replaces a lost voter. A learner stays a learner.
     pub(crate) fn promote(&self, here: NodeId) -> Result<(), PromotionError> {
         let leader = self.find_leader().ok_or(PromotionError::Leaderless)?;
-        if self.status(leader).wait()?.configuration.learners().contains(&here) {
+        let leader = self.status(leader).wait()?;
+        // A node may still name a former leader, such as the node that `here` replaces.
+        if leader.role != Role::Leader {
+            return Err(PromotionError::Leaderless);
+        }
+        if leader.configuration.learners().contains(&here) {
             return Ok(());
         }
         let status = self.status(here).wait()?;
