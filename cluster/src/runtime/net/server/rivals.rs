@@ -26,6 +26,8 @@ const HOPS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 10;
+/// The number of nodes that a refusal names, which must fit into the file.
+const NAMED_MAX: usize = 32;
 
 type Gauges = Vec<(String, u64)>;
 
@@ -72,9 +74,10 @@ impl Rivals {
         let hidden = || {
             let is_silent =
                 |id| [&self.earlier, &replies].iter().all(|it| !has_replied(id, &self.roster, it));
-            let caller = callers.iter().find(|&&id| is_silent(id));
-            let caller = caller.filter(|_| !self.planted.is(Bug::MissesUnknownRivals))?;
-            Some(format!("an unknown address of {caller}"))
+            let silent = callers.iter().filter(|&&id| is_silent(id)).take(NAMED_MAX);
+            let silent = Vec::from_iter(silent.map(NodeId::to_string)).join(", ");
+            (!silent.is_empty() && !self.planted.is(Bug::MissesUnknownRivals))
+                .then(|| format!("an unknown address of {silent}"))
         };
         let rival =
             first_serving(&self.roster, &replies, |nodes| Ok(self.connect(nodes)?.fetch_gauges()))?;
