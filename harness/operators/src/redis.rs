@@ -111,7 +111,8 @@ impl<'a> Application<'a> {
         let has = |kind: &str| replies.contains(&Frame::Error(kind.to_owned()));
         match has("CLUSTERDOWN") || has("TRYAGAIN") {
             true if commands.len() == 1 => Err(Stop::Refused),
-            is_refused if is_refused || has("UNKNOWN") => Err(Stop::Unknown),
+            // The scripts of other clients may evict a script from a small cache.
+            is_refused if is_refused || has("UNKNOWN") || has("NOSCRIPT") => Err(Stop::Unknown),
             _ => {
                 self.site.ledger().successes += replies.len() as u64;
                 Ok(replies)

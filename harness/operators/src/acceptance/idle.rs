@@ -93,12 +93,16 @@ fn scrape(tester: &Tester) -> Outcome<Vec<Node>> {
 
 fn check_gauges(tester: &Tester, nodes: &[Node]) -> Outcome {
     let (count, program) = (nodes.len() as u64, tester.site.program);
+    // A machine that still hangs may have requested replies that it never reads.
+    let has_hung_client = !tester.site.hosts(|it| it.is_lost && it.process.is_some()).is_empty();
     for node in nodes {
         node.expect(ZERO, 0)?;
         node.expect("up ready", 1)?;
         node.expect("net_peers", count - 1)?;
         node.expect_ascending("requests_in_flight 1")?;
-        node.expect_ascending("net_waiting_bytes 1024")?;
+        if !has_hung_client {
+            node.expect_ascending("net_waiting_bytes 1024")?;
+        }
         node.expect(
             "request_seconds",
             node.metrics.labelled("cluster_requests_total", "answered"),

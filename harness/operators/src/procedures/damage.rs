@@ -6,7 +6,7 @@ use platform::thread::sleep;
 
 use super::machines::{add, pick_member};
 use crate::operator::{Operator, Stalled};
-use crate::site::{DATA, SECOND};
+use crate::site::{DATA, Host, SECOND};
 
 /// Damages a file of a stopped node, and starts the node. The repair follows the node's advice.
 pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
@@ -48,7 +48,12 @@ pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
     }
     let is_ready = operator.await_ready(host);
     // A bad sector in unused space would otherwise strike during a later step.
-    if site.host(host, |it| it.refusal.is_none() && std::mem::take(&mut it.has_bad_sector)) {
+    let is_noticed = |host: &Host| {
+        host.refusal
+            .as_ref()
+            .is_some_and(|it| it.contains("I/O error") || it.contains("Input/output"))
+    };
+    if site.host(host, |it| !is_noticed(it) && std::mem::take(&mut it.has_bad_sector)) {
         site.note(format_args!("# the disk of db-{host} repairs the sector"));
         site.machine(host).remap();
     }

@@ -10,7 +10,7 @@ use crate::operator::{Operator, Stalled};
 use crate::plan::{Mistake, Procedure};
 use crate::program::Program;
 use crate::settings::with_other_setting;
-use crate::site::{DATA, HostId, Id, SECOND, Site, listing, option, wait};
+use crate::site::{DATA, GLANCE, HostId, Id, SECOND, Site, listing, option, wait};
 
 /// The time after which operators and nodes know that a machine is lost. A change of the voters before that time may
 /// leave no majority.
@@ -261,6 +261,8 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
         if operator.may_stall {
             return is_ready.map(|()| (id, host));
         }
+        // The node may receive the new configuration just after the reply that it has joined.
+        sleep(GLANCE);
         let is_member = is_ready.is_ok()
             && (site.program == Program::Quorum
                 || health::active_count(&site, id, host) == Some(site.members().len()));

@@ -13,7 +13,7 @@ use crate::health;
 use crate::operator::{Operator, Stalled};
 use crate::plan::Mistake;
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, SECOND, Site};
+use crate::site::{DATA, HostId, Id, SECOND, Site, option};
 
 pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
     // A wrong choice needs two survivors. It takes three for a majority that lacks the longest log.
@@ -73,6 +73,9 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     let recovered = until_serving(operator, clients, |operator, clients| {
         clients.stop();
         survivors.iter().for_each(|&(_, host)| operator.stop(host));
+        if !is_first {
+            stop_unknown_rivals(operator);
+        }
         let command = |id| format!("recover --data {DATA} --id {id} --nodes {all}");
         let last = |&(id, host): &(Id, HostId)| last_entry(&site, host, &command(id));
         let reads_refusals = !is_first && operator.coin();
@@ -148,6 +151,19 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     let added = (site.members().len()..3).try_for_each(|_| add(operator));
     site.state().free_ids.clear();
     recovered.and(added)
+}
+
+/// Stops the nodes that a recovered node has taken for rivals because it lacks their addresses, as its refusal advises.
+fn stop_unknown_rivals(operator: &mut Operator) {
+    let (site, refusals) = (operator.site.clone(), operator.site.state().refusals.clone());
+    let named = refusals
+        .iter()
+        .filter_map(|it| it.split_once("unknown address of")?.1.split("expected").next());
+    let named = String::from_iter(named);
+    let is_named = |id: &str| named.contains(&format!(" n{id},"));
+    for host in site.hosts(|it| it.is_enabled && option(&it.line, "--id").is_some_and(is_named)) {
+        operator.stop(host);
+    }
 }
 
 /// Leaves the directories as after a loss in the cluster's first second, or before the upgrade to lineages.
