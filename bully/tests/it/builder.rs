@@ -1,8 +1,9 @@
 //! Tests of `Candidate::builder`.
 
 use bully::{Candidate, Config};
-use cluster::NodeId;
-use testkit::{LONG, Ports};
+use testkit::LONG;
+#[cfg(feature = "net")]
+use {cluster::NodeId, testkit::Ports};
 
 #[test]
 fn tokens_increase_across_restarts_in_a_directory() {
@@ -16,6 +17,7 @@ fn tokens_increase_across_restarts_in_a_directory() {
 }
 
 #[test]
+#[cfg(feature = "net")]
 fn joining_node_becomes_a_voter_and_can_lead() {
     let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).unwrap());
     let at =
@@ -28,6 +30,7 @@ fn joining_node_becomes_a_voter_and_can_lead() {
 }
 
 #[test]
+#[cfg(feature = "net")]
 fn founder_still_leads_after_a_restart_with_a_cluster_to_join() {
     let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).unwrap());
     let at =

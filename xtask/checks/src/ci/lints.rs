@@ -40,9 +40,9 @@ pub(super) fn features(_: &Builds) -> anyhow::Result<()> {
     let libraries = format!("-p cluster -p {}", PATTERNS.join(" -p "));
     run_clippy(&libraries, &["--cfg=cluster_no_simulator"])?;
     run_clippy("--workspace --exclude rivals --lib --bins", &[])?;
-    // Each library's examples must build with only that library's own features.
+    // Each library's examples and tests must build with only that library's own features.
     for package in PATTERNS {
-        let check = ["check", "--quiet", "--package", package, "--examples"];
+        let check = ["check", "--quiet", "--package", package, "--examples", "--tests"];
         step(&format!("{package} alone"), &mut cargo(&check))?;
     }
     Ok(())
