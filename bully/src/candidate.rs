@@ -38,7 +38,8 @@ impl Candidate {
 
     /// Sets the time to wait for a reply, and to retry after a failed request. The default is 10 s.
     ///
-    /// A call that times out takes up to a second longer, to check whether the node is an `Elector`.
+    /// If the node hangs, a campaign waits for both periods. A call that times out then takes up to a second longer, to
+    /// check whether the node is an `Elector`.
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.link.timeout = timeout;
         self

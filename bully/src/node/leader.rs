@@ -167,7 +167,7 @@ impl Bully {
                 return;
             }
             // To regain that follower, this node must be elected in a later epoch.
-            self.give_way(None, None, now, out);
+            self.step_down(now, out);
         } else if self.leadership.is_some() || !self.on_ballot_refused(from, epoch, round, now, out)
         {
             self.counters.stale += 1;
@@ -194,6 +194,11 @@ impl Bully {
             exit.successor.into_iter().chain(successor).max_by_key(|&node| self.config.rank(node));
         exit.resignations.extend(resignation);
         self.expire(now, out);
+    }
+
+    /// Like [`give_way`](Self::give_way), without a challenger or a resignation.
+    pub(crate) fn step_down(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
+        self.give_way(None, None, now, out);
     }
 
     /// Ends the leadership, if any, and releases the voters. Neither this node nor a client acts in that epoch again.

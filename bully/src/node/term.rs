@@ -25,7 +25,7 @@ impl Bully {
         self.abstains = abstains && !volunteers;
         if self.abstains {
             self.drop_campaign(out);
-            self.give_way(None, None, now, out);
+            self.step_down(now, out);
         }
     }
 
@@ -55,6 +55,6 @@ impl Bully {
         if let Some(leadership) = &mut self.leadership {
             leadership.term_until = None;
         }
-        self.give_way(None, None, now, out);
+        self.step_down(now, out);
     }
 }

@@ -59,15 +59,10 @@ impl Bully {
         }
     }
 
-    /// Steps down as soon as all granted leads have expired.
-    pub(crate) fn step_down(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
-        self.give_way(None, None, now, out);
-    }
-
     /// Steps down, and stays out of elections as after a resignation.
     pub(crate) fn stand_aside(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         self.rest_until = now + self.config.timeout() * REST_TIMEOUTS;
-        self.give_way(None, None, now, out);
+        self.step_down(now, out);
     }
 
     /// Handles a message from a listed node that does not vote.

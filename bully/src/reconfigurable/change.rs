@@ -87,7 +87,7 @@ impl<N: Inner> Reconfigurable<N> {
             // a set from an earlier cluster with the same nodes, so granted leads must still be allowed to expire.
             _ => {
                 self.step_core(out, |core, out| core.step_down(now, out));
-                // Otherwise the next message brings the set again.
+                // A node that still leads ignores the set. It receives the set again with a later message.
                 if self.core().elected_epoch().is_none() {
                     self.adopt(newer, now, out);
                 }

@@ -30,7 +30,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     ended.and_then(|()| tester.start(&[]))
 }
 
-/// Connects, lets the `nodes` hang, and makes a few calls. A campaign has no timeout.
+/// Connects, lets the `nodes` hang, and makes a few calls.
 fn check_calls(site: &Site, timeout: Duration, nodes: &[Process]) -> Outcome {
     let (contacts, hang) = (site.contacts(0), || nodes.iter().for_each(|it| it.set_frozen(true)));
     match site.program {
