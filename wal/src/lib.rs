@@ -91,6 +91,7 @@
 
 mod background;
 mod compat;
+mod directory;
 mod error;
 mod files;
 mod format;

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::background::StoppableJob;
+use crate::directory::{first_segment, remove, survey};
 use crate::error::{AppendError, Failed, Naming as _, OpenError, Poisoned, SyncError};
 use crate::files::{Files, Os, PAGE};
 use crate::format::{self, FRAME_LEN, FrameHeader, ITEM_LEN, Kind, SegmentHeader, Sequence};
@@ -55,6 +55,8 @@ pub struct Wal<F: Files = Os> {
 
 /// The maximum capacity that the batch buffer keeps after a sync, in bytes.
 const BUFFER_KEPT: usize = 4 << 20;
+/// The maximum number of zeroed pages per write.
+const ZEROES_MAX: usize = 1024;
 
 impl Wal<Os> {
     /// Opens or creates the log in the directory `path`, and calls `visit` for each record and head, in log order. If
@@ -346,6 +348,15 @@ impl<F: Files> Wal<F> {
         self.floor..=self.active.header.segment
     }
 
+    /// Returns `true` if another file has taken the name of the active segment. Records that the log has written since
+    /// then would be missing after a restart.
+    ///
+    /// # Errors
+    /// Returns any I/O error, also if the segment was deleted.
+    pub fn is_replaced(&mut self) -> std::io::Result<bool> {
+        self.files.is_replaced(&self.active.name, &self.active.file)
+    }
+
     fn sound(&self) -> Result<(), Poisoned> {
         match &self.poison {
             Some(poison) => Err(poison.clone()),
@@ -530,65 +541,6 @@ impl<F: Files> Wal<F> {
         self.older.drain(..dropped);
         Ok(())
     }
-}
-
-/// Removes `segments` in order, syncing the directory after each. If the job is cancelled, the next open removes the
-/// rest.
-fn remove<F: Files>(
-    files: &mut F,
-    segments: VecDeque<u64>,
-    stop: &AtomicBool,
-) -> Result<(), Failed> {
-    for name in segments.into_iter().map(segment_name) {
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
-        files.remove(&name).or_failed("remove", &name)?;
-        files.sync_dir().or_failed("sync the directory of", &name)?;
-    }
-    Ok(())
-}
-
-/// The maximum number of zeroed pages per write.
-const ZEROES_MAX: usize = 1024;
-
-/// Lists the directory. Returns the sorted segment numbers, the names of the spares, and whether an unfinished segment
-/// exists.
-fn survey<F: Files>(
-    files: &mut F,
-    options: &Options,
-) -> Result<(Vec<u64>, Vec<String>, bool), OpenError> {
-    let (mut segments, mut spares, mut unfinished) = (Vec::new(), Vec::new(), false);
-    for name in files.list().or_failed("list", "the directory")? {
-        match Name::parse(&name) {
-            Some(Name::Lock) => {}
-            Some(Name::Next) => unfinished = true,
-            Some(Name::Segment(id)) => segments.push(id),
-            Some(Name::Spare(_)) => spares.push(name),
-            None => return Err(OpenError::Foreign { file: name }),
-        }
-    }
-    if segments.is_empty() && !options.create {
-        return Err(OpenError::Missing);
-    }
-    segments.sort_unstable();
-    spares.sort_unstable();
-    Ok((segments, spares, unfinished))
-}
-
-fn first_segment<F: Files>(files: &mut F, options: &Options) -> Result<Active<F::File>, OpenError> {
-    let header = SegmentHeader {
-        align: options.align,
-        log: files.random(),
-        segment: 1,
-        first: Sequence::ZERO.next(),
-        previous_end: 0,
-        previous_checksum: 0,
-        floor: 1,
-        recycled: false,
-    };
-    let prepare = options.prepare_bytes.min(options.segment_bytes);
-    Ok(segment::begin(files, header, None, None, prepare, true)?)
 }
 
 /// A guard for a record that is being appended at `start`. Dropping the guard truncates the buffer unless `whole` is

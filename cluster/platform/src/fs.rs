@@ -47,15 +47,23 @@ impl File {
         }
     }
 
+    /// Returns facts about the open file, which may no longer be at its path.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn metadata(&self) -> io::Result<Metadata> {
+        match self.real() {
+            Ok(file) => file.metadata().map(describe),
+            Err(file) => file.kernel().file_metadata(file.fd()),
+        }
+    }
+
     /// Returns the length in bytes.
     ///
     /// # Errors
     /// Returns any I/O error.
     pub fn size(&self) -> io::Result<u64> {
-        match self.real() {
-            Ok(file) => Ok(file.metadata()?.len()),
-            Err(file) => file.kernel().size(file.fd()),
-        }
+        Ok(self.metadata()?.len.unwrap_or(0))
     }
 
     /// Reads from `offset`, and returns the number of bytes read. The position for [`Read`] is unspecified afterwards.
@@ -142,7 +150,9 @@ impl Seek for File {
                 let (base, offset) = match to {
                     SeekFrom::Start(base) => (base, 0),
                     SeekFrom::Current(offset) => (*position, offset),
-                    SeekFrom::End(offset) => (file.kernel().size(file.fd())?, offset),
+                    SeekFrom::End(offset) => {
+                        (file.kernel().file_metadata(file.fd())?.len.unwrap_or(0), offset)
+                    }
                 };
                 *position = base.checked_add_signed(offset).ok_or(io::ErrorKind::InvalidInput)?;
                 Ok(*position)
@@ -156,18 +166,19 @@ impl Seek for File {
 /// # Errors
 /// Returns any I/O error.
 pub fn metadata(path: &Path) -> io::Result<Metadata> {
-    kernel::with(|kernel| kernel.metadata(path)).unwrap_or_else(|| {
-        let real = fs::metadata(path)?;
-        #[cfg(unix)]
-        let inode = {
-            use std::os::unix::fs::MetadataExt as _;
-            (real.dev(), real.ino())
-        };
-        #[cfg(not(unix))]
-        let inode = (0, 0);
-        let len = real.is_file().then_some(real.len());
-        Ok(Metadata { inode, created: real.created().ok(), len, is_dir: real.is_dir() })
-    })
+    kernel::with(|kernel| kernel.metadata(path)).unwrap_or_else(|| fs::metadata(path).map(describe))
+}
+
+fn describe(real: fs::Metadata) -> Metadata {
+    #[cfg(unix)]
+    let inode = {
+        use std::os::unix::fs::MetadataExt as _;
+        (real.dev(), real.ino())
+    };
+    #[cfg(not(unix))]
+    let inode = (0, 0);
+    let len = real.is_file().then_some(real.len());
+    Metadata { inode, created: real.created().ok(), len, is_dir: real.is_dir() }
 }
 
 /// Returns `None` if `result` shows that its path does not exist.

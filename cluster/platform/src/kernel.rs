@@ -62,7 +62,7 @@ pub trait Kernel: Send + Sync {
     fn exit(&self, code: u8) -> !;
 
     fn open(&self, path: &Path, mode: Mode) -> io::Result<Fd>;
-    fn size(&self, file: Fd) -> io::Result<u64>;
+    fn file_metadata(&self, file: Fd) -> io::Result<Metadata>;
     fn read_at(&self, file: Fd, offset: u64, bytes: &mut [u8]) -> io::Result<usize>;
     fn write_at(&self, file: Fd, offset: u64, bytes: &[u8]) -> io::Result<()>;
     fn sync(&self, file: Fd) -> io::Result<()>;

@@ -209,9 +209,9 @@ impl Kernel for Calls {
         Ok(fd)
     }
 
-    fn size(&self, file: Fd) -> io::Result<u64> {
+    fn file_metadata(&self, file: Fd) -> io::Result<Metadata> {
         let inode = self.inode(file)?;
-        Ok(self.live()?.state.disk(self.pid).metadata(inode).len.unwrap_or(0))
+        Ok(self.live()?.state.disk(self.pid).metadata(inode))
     }
 
     fn read_at(&self, file: Fd, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {

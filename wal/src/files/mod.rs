@@ -65,6 +65,14 @@ pub trait Files: Send {
     /// Returns any I/O error.
     fn len(&mut self, file: &Self::File) -> io::Result<u64>;
 
+    /// Returns `true` if `name` leads to another file than the open `file`. The default implementation returns `false`.
+    ///
+    /// # Errors
+    /// Returns any I/O error, also if `name` is missing.
+    fn is_replaced(&mut self, _name: &str, _file: &Self::File) -> io::Result<bool> {
+        Ok(false)
+    }
+
     /// Reads from `offset` until `bytes` is full or the file ends. Returns the number of bytes read.
     ///
     /// # Errors

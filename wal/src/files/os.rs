@@ -106,6 +106,10 @@ impl Files for Os {
         file.file.size()
     }
 
+    fn is_replaced(&mut self, name: &str, file: &OsFile) -> io::Result<bool> {
+        Ok(fs::metadata(&self.path.join(name))?.inode != file.file.metadata()?.inode)
+    }
+
     fn read_at(&mut self, file: &OsFile, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
         let mut done = 0;
         while done < bytes.len() {

@@ -50,6 +50,14 @@ impl WatchedFile {
             };
         Err(io::Error::other(changed(&self.path, change)))
     }
+
+    /// Converts the result of a comparison with the open file into an error like those of [`check`](Self::check).
+    pub(super) fn check_not_replaced(&self, is_replaced: io::Result<bool>) -> io::Result<()> {
+        match is_replaced.map_err(|error| named(&self.path, error))? {
+            true => Err(io::Error::other(changed(&self.path, "replaced"))),
+            false => Ok(()),
+        }
+    }
 }
 
 fn changed(path: &Path, change: &str) -> String {

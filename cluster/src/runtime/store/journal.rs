@@ -144,7 +144,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         // An earlier release created files that all users could read.
         restrict_to_owner(path);
         let watch = Watch::start(path, also_watched).and_then(|mut watch| {
-            watch.set_segments(journal.wal.needed_segments())?;
+            watch.follow(&mut journal.wal)?;
             Ok(watch)
         });
         journal.watch =
@@ -236,14 +236,14 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
     fn sync_and_forget(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let Self { wal, needed, watch, .. } = self;
         let durable = wal.sync()?;
-        watch.iter().filter_map(|it| it.high_water().get()).for_each(|it| it.raise(durable));
+        if let Some(watch) = watch {
+            watch.high_water().get().inspect(|it| it.raise(durable));
+            watch.follow(wal)?;
+        }
         match (needed.take(), watch) {
-            (Some(needed), Some(watch)) => {
-                watch.change_segments(|| (wal.compact(needed), wal.needed_segments()))??;
-            }
+            (Some(needed), Some(watch)) => drop(watch.change(wal, |it| it.compact(needed))??),
             (Some(needed), None) => drop(wal.compact(needed)?),
-            (None, Some(watch)) => watch.set_segments(wal.needed_segments())?,
-            (None, None) => {}
+            (None, _) => {}
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender};
+use wal::{Files, Wal};
 
 use super::files::WatchedFile;
 use super::high_water::HighWater;
@@ -72,24 +73,31 @@ impl Watch {
         self.shared.permanent.iter().try_for_each(WatchedFile::check)
     }
 
-    pub(super) fn set_segments(&mut self, ids: RangeInclusive<u64>) -> io::Result<()> {
-        if self.segments.as_ref() != Some(&ids) {
-            self.change_segments(|| ((), ids))?;
+    /// Starts watching the segments that `wal` has begun since the last call.
+    pub(super) fn follow(&mut self, wal: &mut Wal<impl Files>) -> io::Result<()> {
+        if self.segments != Some(wal.needed_segments()) {
+            self.change(wal, |_| ())?;
         }
         Ok(())
     }
 
-    /// Runs `change`, which may delete segments and returns the remaining range. Such deletions do not fail a check.
-    pub(super) fn change_segments<T>(
+    /// Runs `change`, which may delete segments. Such deletions do not fail a check.
+    pub(super) fn change<F: Files, T>(
         &mut self,
-        change: impl FnOnce() -> (T, RangeInclusive<u64>),
+        wal: &mut Wal<F>,
+        change: impl FnOnce(&mut Wal<F>) -> T,
     ) -> io::Result<T> {
         let mut segments = lock(&self.shared.segments);
-        let (result, ids) = change();
+        let (result, ids) = (change(wal), wal.needed_segments());
         segments.retain(|id, _| ids.contains(id));
         let first_new = segments.last_key_value().map_or(*ids.start(), |(last, _)| last + 1);
         for id in first_new..=*ids.end() {
-            segments.insert(id, WatchedFile::new(self.directory.join(wal::segment_name(id)))?);
+            let segment = WatchedFile::new(self.directory.join(wal::segment_name(id)))?;
+            // A copy may have taken the place of the active segment before this call.
+            if id == *ids.end() {
+                segment.check_not_replaced(wal.is_replaced())?;
+            }
+            segments.insert(id, segment);
         }
         self.segments = Some(ids);
         Ok(result)
@@ -105,5 +113,26 @@ impl Shared {
             Err(error) if lock(&self.segments).contains_key(id) => Err(error),
             _ => Ok(()),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn segment_that_is_replaced_before_it_is_watched_is_detected() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut wal, _) = Wal::open(directory.path(), wal::Options::default(), |_| {}).unwrap();
+        let mut watch = Watch::start(directory.path(), &[]).unwrap();
+        watch.follow(&mut wal).unwrap();
+        wal.append(b"one").unwrap();
+        wal.roll_over().unwrap();
+        let [segment, copy] = [&*wal::segment_name(2), ".copy"].map(|it| directory.path().join(it));
+        fs::copy(&segment, &copy).and_then(|_| fs::rename(&copy, &segment)).unwrap();
+        let error = watch.follow(&mut wal).unwrap_err().to_string();
+        assert!(error.contains("segment-00000000000000000002 was replaced"), "{error}");
     }
 }

@@ -1,0 +1,69 @@
+//! The segments in a log's directory: listing them, creating the first one, and removing old ones.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::error::{Failed, Naming as _, OpenError};
+use crate::files::Files;
+use crate::format::{SegmentHeader, Sequence};
+use crate::options::Options;
+use crate::segment::{self, Active, Name, segment_name};
+
+/// Lists the directory. Returns the sorted segment numbers, the names of the spares, and whether an unfinished segment
+/// exists.
+pub(crate) fn survey<F: Files>(
+    files: &mut F,
+    options: &Options,
+) -> Result<(Vec<u64>, Vec<String>, bool), OpenError> {
+    let (mut segments, mut spares, mut unfinished) = (Vec::new(), Vec::new(), false);
+    for name in files.list().or_failed("list", "the directory")? {
+        match Name::parse(&name) {
+            Some(Name::Lock) => {}
+            Some(Name::Next) => unfinished = true,
+            Some(Name::Segment(id)) => segments.push(id),
+            Some(Name::Spare(_)) => spares.push(name),
+            None => return Err(OpenError::Foreign { file: name }),
+        }
+    }
+    if segments.is_empty() && !options.create {
+        return Err(OpenError::Missing);
+    }
+    segments.sort_unstable();
+    spares.sort_unstable();
+    Ok((segments, spares, unfinished))
+}
+
+pub(crate) fn first_segment<F: Files>(
+    files: &mut F,
+    options: &Options,
+) -> Result<Active<F::File>, OpenError> {
+    let header = SegmentHeader {
+        align: options.align,
+        log: files.random(),
+        segment: 1,
+        first: Sequence::ZERO.next(),
+        previous_end: 0,
+        previous_checksum: 0,
+        floor: 1,
+        recycled: false,
+    };
+    let prepare = options.prepare_bytes.min(options.segment_bytes);
+    Ok(segment::begin(files, header, None, None, prepare, true)?)
+}
+
+/// Removes `segments` in order, syncing the directory after each. If the job is cancelled, the next open removes the
+/// rest.
+pub(crate) fn remove<F: Files>(
+    files: &mut F,
+    segments: VecDeque<u64>,
+    stop: &AtomicBool,
+) -> Result<(), Failed> {
+    for name in segments.into_iter().map(segment_name) {
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+        files.remove(&name).or_failed("remove", &name)?;
+        files.sync_dir().or_failed("sync the directory of", &name)?;
+    }
+    Ok(())
+}
