@@ -19,6 +19,7 @@ use crate::net::transport::connection::Connection;
 use crate::net::transport::frame;
 use crate::net::transport::reactor::{Drain, LoopContext};
 use crate::net::transport::reader::{Progress, Reader};
+use crate::runtime::threads::mailbox::News;
 
 const LISTENER: Token = Token(0);
 /// The delay before retrying after `accept` fails.
@@ -28,7 +29,6 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const HANDSHAKES_TIME: Duration = Duration::from_millis(2);
 /// The interval between certificate expiry checks. With long-lived connections, nothing else reads the certificate.
 const CERTIFICATE_CHECK: Duration = Duration::from_secs(24 * 60 * 60);
-use crate::runtime::threads::mailbox::News;
 
 /// An inbound connection from a peer or a client.
 struct Inbound {
@@ -135,6 +135,10 @@ impl Acceptor {
         while let Some((_, token)) = self.handshakes.pop_front_if(|(until, _)| *until <= cx.now) {
             self.overdue(cx, token);
         }
+        let stalled = self.partial_frames().filter(|it| it.0 <= cx.now);
+        for (_, token) in Vec::from_iter(stalled) {
+            self.read(cx, token);
+        }
         if let Some(tls) = &self.context.net.tls
             && self.check_certificate.is_some_and(|at| at <= cx.now)
         {
@@ -147,7 +151,15 @@ impl Acceptor {
         let is_done = self.unread.is_empty() && self.unread_handshakes.is_empty();
         let unread = (!is_done).then_some(cx.now);
         let overdue = self.handshakes.front().map(|(until, _)| *until);
-        [unread, self.accept_at, overdue, self.check_certificate].into_iter().flatten().min()
+        let times = [unread, self.accept_at, overdue, self.check_certificate].into_iter().flatten();
+        times.chain(self.partial_frames().map(|it| it.0)).min()
+    }
+
+    /// Returns the deadlines of the peers' partial frames. After a damaged length, an idle connection would otherwise
+    /// swallow the next messages, such as those of an election. A client's retries reveal such damage.
+    fn partial_frames(&self) -> impl Iterator<Item = (Instant, Token)> {
+        let deadline = |&token| Some((self.inbound.get(&token)?.reader.deadline()?, token));
+        self.peers.values().filter_map(deadline)
     }
 
     /// Returns `true` if each connection is counted once, according to its state.

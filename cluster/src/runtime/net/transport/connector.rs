@@ -214,6 +214,9 @@ impl Connector {
             }
             State::Handshaking { open: Open { unread: true, .. }, .. }
             | State::Open(Open { unread: true, .. }) => self.read(cx),
+            State::Open(open) if open.reader.deadline().is_some_and(|at| at <= cx.now) => {
+                self.read(cx);
+            }
             State::Backoff { .. }
             | State::Connecting { .. }
             | State::Handshaking { .. }
@@ -225,7 +228,7 @@ impl Connector {
             | State::Resolving { until }
             | State::Connecting { until, .. }
             | State::Handshaking { until, .. } => Some(*until),
-            State::Open(_) => None,
+            State::Open(open) => open.reader.deadline(),
         }
     }
 

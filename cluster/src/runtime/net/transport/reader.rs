@@ -10,7 +10,7 @@ use crate::net::refusal::{ConnectionError, Reason, Refused};
 
 /// The maximum number of consecutive reads from a connection before other connections are served.
 const READS_MAX: usize = 8;
-/// A frame that keeps arriving must grow by [`GROWTH_MIN`] bytes within this time. After a damaged length, the following
+/// A partial frame must grow by [`GROWTH_MIN`] bytes within this time. After a damaged length, the following
 /// frames would otherwise disappear in a body that takes hours to complete.
 const GROWTH_PERIOD: Duration = Duration::from_secs(3);
 const GROWTH_MIN: usize = 16 << 10;
@@ -101,7 +101,12 @@ impl Reader {
         Ok(self.count()?)
     }
 
-    /// Fails if the partial frame has grown too slowly in two consecutive periods. A pause of the sender causes only one.
+    /// Returns the time at which a [`read`](Self::read) judges the growth of the partial frame, even without new data.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.period.map(|it| it.start + GROWTH_PERIOD)
+    }
+
+    /// Fails if the partial frame has grown too slowly in two consecutive periods. A pause of this process causes only one.
     fn check_growth(&mut self, now: Instant) -> Result<Progress, Refused> {
         let (size, reported_at) =
             (self.partial.len(), self.period.map_or(now, |it| it.reported_at));
@@ -113,7 +118,6 @@ impl Reader {
                 return Ok(Progress::Growing);
             }
             GROWTH_MIN.. => *period = next,
-            0 => {}
             _ if now < period.start + GROWTH_PERIOD => {}
             _ if period.follows_slow_one => {
                 let detail = "a frame arrives too slowly, or its length is damaged";
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_frame_that_keeps_arriving_slowly_is_refused() {
+    fn frame_is_refused_after_two_slow_periods() {
         // Each arrival has the seconds since the start, and a number of bytes.
         let first_refused = |arrivals: &[(u64, usize)]| {
             let (mut reader, start) = (Reader::new(Budget::new(0).share(), 0), Instant::now());
@@ -211,7 +215,7 @@ mod tests {
         };
         assert_eq!(first_refused(&[(0, 40), (2, 40), (3, 40), (5, 40), (6, 40)]), Some(4));
         assert_eq!(first_refused(&[(0, 40), (60, 40), (120, 40)]), Some(2));
-        assert_eq!(first_refused(&[(0, 40), (60, 0), (120, 0), (180, 0)]), None);
+        assert_eq!(first_refused(&[(0, 40), (3, 0), (5, 0), (6, 0)]), Some(3));
         assert_eq!(first_refused(&[(0, 40), (60, 40), (61, GROWTH_MIN), (120, 40)]), None);
     }
 }
