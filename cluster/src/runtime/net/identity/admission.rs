@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::boot::{BootId, KnownBoots};
 use super::data_dir::DataDirError;
-use super::declaration::{Declaration, LINEAGE, RECONFIGURED, SKIPPED};
+use super::declaration::{Declaration, LINEAGE, RECONFIGURED, REUSED, SKIPPED};
 use super::disk::Disk;
 use super::lineage::Lineage;
 use super::marks::Mark;
@@ -67,6 +67,8 @@ struct State {
     /// The last differing setting of each peer.
     mismatches: BTreeMap<NodeId, (Instant, Subject, InvalidConfig)>,
     has_matched: bool,
+    /// The version of each roster entry whose id a recovery has ever declared lost.
+    reused: BTreeMap<NodeId, u64>,
     survey: Survey,
 }
 
@@ -111,12 +113,18 @@ impl Admission {
         *lock(&self.settings) = settings;
     }
 
+    /// Replaces the versions that later handshakes declare under [`REUSED`].
+    pub(crate) fn set_reused(&self, versions: BTreeMap<NodeId, u64>) {
+        lock(&self.state).reused = versions;
+    }
+
     pub(crate) fn disk(&self) -> Option<&Arc<Disk>> {
         self.disk.as_ref()
     }
 
     /// Returns this node's declaration to `peer`, or `None` if it has neither settings nor a directory.
     pub(crate) fn declare(&self, peer: NodeId) -> Option<Declaration> {
+        let reused = lock(&self.state).reused.get(&peer).map(|it| (REUSED, it.to_string()));
         let settings = lock(&self.settings);
         let origin = self.disk.as_ref().map(|disk| disk.origin());
         let lineage = origin
@@ -129,6 +137,7 @@ impl Admission {
                 .chain(&lineage)
                 .chain(&skipped)
                 .chain(&reconfigured)
+                .chain(&reused)
                 .map(|(name, it)| ((*name).to_owned(), it.clone()))
                 .collect(),
             own: self.disk.as_ref().map(|disk| disk.mark()),
@@ -317,7 +326,7 @@ impl Admission {
             || members.is_some_and(|members| {
                 lock(&self.state).survey.permits_founding(self.here, members)
             });
-        self.meet(peer, contact, may_found)
+        self.meet(peer, contact, may_found, theirs.map_or(0, Declaration::reused_at))
     }
 
     /// Handles the lineage that `peer` has sent on an admitted connection.
@@ -330,16 +339,23 @@ impl Admission {
             peer,
             Contact { origin: Origin::Founded(lineage), is_current: true, is_stranger: false },
             false,
+            0,
         )
     }
 
-    fn meet(&self, peer: NodeId, contact: Contact, may_found: bool) -> Result<(), ConnectionError> {
+    fn meet(
+        &self,
+        peer: NodeId,
+        contact: Contact,
+        may_found: bool,
+        reused_at: u64,
+    ) -> Result<(), ConnectionError> {
         let (mut own, mut meeting) = (Origin::Unnamed, Origin::Unnamed.meet(contact, may_found));
         let decide = |origin: Origin| {
             (own, meeting) = (origin, origin.meet(contact, may_found));
             if let Meeting::Agree(decided) = meeting { Some(decided) } else { None }
         };
-        let stored = self.disk.as_ref().map_or(Ok(()), |disk| disk.decide(decide));
+        let stored = self.disk.as_ref().map_or(Ok(()), |disk| disk.decide_with(reused_at, decide));
         stored.map_err(|error| Refused::new(Reason::Cluster, error.to_string()))?;
         match meeting {
             Meeting::Agree(_) => Ok(()),
@@ -542,6 +558,25 @@ mod tests {
         admit(&member, &replacement);
         admit(&replacement, &member);
         assert_eq!(new.origin(), named);
+    }
+
+    #[test]
+    fn only_an_empty_disk_stores_the_version_of_its_reused_id() {
+        let boot = BootId { incarnation: Incarnation::first(), nonce: 0 };
+        let node = |id: u32, directory: &std::path::Path, is_empty| {
+            let disk = (Some(Arc::new(Disk::boot(directory, boot, is_empty).unwrap())), true);
+            Admission::new(NodeId::new(id), Vec::new(), disk, Planted::default(), |_| {})
+        };
+        for (is_empty, expected) in [(true, 7), (false, 0)] {
+            let [first, second] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            let (member, other) = (node(1, first.path(), false), node(2, second.path(), is_empty));
+            let named = Origin::Founded(Lineage::random());
+            member.disk().unwrap().decide(|_| Some(named)).unwrap();
+            member.set_reused([(other.here, 7)].into());
+            other.admit(member.here, boot, member.declare(other.here).as_ref(), None).unwrap();
+            let restarted = Disk::boot(second.path(), boot, false).unwrap();
+            assert_eq!((restarted.origin(), restarted.reused_at()), (named, expected));
+        }
     }
 
     #[test]

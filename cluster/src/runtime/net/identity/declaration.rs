@@ -19,6 +19,9 @@ pub(super) const LINEAGE: &str = "@lineage";
 pub(super) const SKIPPED: &str = "@skip";
 /// The name that a declaration has if the sender [has stored its voters](crate::Node::has_stored_voters).
 pub(super) const RECONFIGURED: &str = "@voters";
+/// The name under which a declaration has the version of the receiver's roster entry, if a recovery has ever declared that
+/// id lost.
+pub(super) const REUSED: &str = "@lost";
 
 /// The part of a hello or a welcome that only nodes send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +60,11 @@ impl Declaration {
     /// Returns `true` if the sender has no data, and has met no peer.
     pub(crate) fn is_undecided(&self) -> bool {
         matches!(self.ancestry, Ancestry::Undecided { .. })
+    }
+
+    /// Returns the version under [`REUSED`], or 0.
+    pub(super) fn reused_at(&self) -> u64 {
+        self.setting(REUSED).and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
     pub(crate) fn origin(&self) -> Origin {

@@ -21,6 +21,8 @@ const FILE: &str = "identity";
 const ORIGIN_FILE: &str = "origin";
 /// The empty file that exists once the node [has stored its voters](crate::Node::has_stored_voters).
 const RECONFIGURED_FILE: &str = "reconfigured";
+/// The file with the result of [`Disk::reused_at`] in decimal, unless that is 0.
+const REUSED_FILE: &str = "reused";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
@@ -45,6 +47,7 @@ pub(crate) struct Disk {
     has_stored_voters: AtomicBool,
     /// Whether the last attempt to create [`RECONFIGURED_FILE`] has failed.
     lacks_marker: AtomicBool,
+    reused_at: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -91,6 +94,10 @@ impl Disk {
             Some(Origin::Undecided { .. }) if !identity.knows_peers() => undecided,
             _ => Origin::Unnamed,
         };
+        if origin.is_undecided() {
+            data_dir::remove(directory, REUSED_FILE)?;
+        }
+        let reused_at = data_dir::read(directory, REUSED_FILE, LENGTH_MAX)?;
         let durable = identity.begin(boot);
         data_dir::replace(directory, FILE, &identity.to_string())?;
         let state = Mutex::new(State {
@@ -110,6 +117,7 @@ impl Disk {
             of_boot: OnceLock::new(),
             has_stored_voters: data_dir::has(directory, RECONFIGURED_FILE)?.into(),
             lacks_marker: AtomicBool::new(false),
+            reused_at: reused_at.and_then(|it| it.trim().parse().ok()).unwrap_or(0).into(),
         })
     }
 
@@ -123,15 +131,35 @@ impl Disk {
         }
     }
 
+    /// Returns the version of the node's roster entry at the time when the empty disk entered its cluster, if a recovery
+    /// had declared that id lost before. Otherwise, returns 0. The node may have stopped before it stored that roster.
+    pub(crate) fn reused_at(&self) -> u64 {
+        self.reused_at.load(Ordering::Relaxed)
+    }
+
     /// Calls `decide` with the origin, and durably replaces the origin if it returns one.
     pub(crate) fn decide(
         &self,
         decide: impl FnOnce(Origin) -> Option<Origin>,
     ) -> Result<(), DataDirError> {
+        self.decide_with(0, decide)
+    }
+
+    /// Like [`decide`](Self::decide), with the value of [`reused_at`](Self::reused_at) for a disk that is still empty.
+    pub(crate) fn decide_with(
+        &self,
+        reused_at: u64,
+        decide: impl FnOnce(Origin) -> Option<Origin>,
+    ) -> Result<(), DataDirError> {
         let _deciding = lock(&self.deciding);
-        let Some(next) = decide(self.origin()).filter(|it| *it != lock(&self.state).origin) else {
+        let origin = self.origin();
+        let Some(next) = decide(origin).filter(|it| *it != lock(&self.state).origin) else {
             return Ok(());
         };
+        if origin.is_undecided() && reused_at != self.reused_at() {
+            data_dir::replace(&self.directory, REUSED_FILE, &format!("{reused_at}\n"))?;
+            self.reused_at.store(reused_at, Ordering::Relaxed);
+        }
         match next {
             Origin::Restored(lineage) => lineage.write(&self.directory)?,
             _ => data_dir::replace(&self.directory, ORIGIN_FILE, &OriginFile(next).to_string())?,

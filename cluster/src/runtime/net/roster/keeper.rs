@@ -56,8 +56,11 @@ impl Keeper {
 
     /// Returns `true` if a peer has shown that a recovery continues without this node's data. Its log may contradict
     /// that of the survivors, and it may form a majority with the other lost nodes.
-    pub(crate) fn is_lost(&self) -> bool {
-        self.has_data && self.merged().has_lost_since(self.here, self.stored.version(self.here))
+    ///
+    /// The node's data is known to be later than the version `reused_at` of its entry.
+    pub(crate) fn is_lost(&self, reused_at: u64) -> bool {
+        let version = self.stored.version(self.here).max(reused_at);
+        self.has_data && self.merged().has_lost_since(self.here, version)
     }
 
     pub(crate) fn on_stored(&mut self, roster: Roster) {
@@ -147,6 +150,7 @@ impl Keeper {
 mod tests {
     use super::*;
     use crate::net::RosterChange::{Add, Forget, Move};
+    use crate::net::roster::entries::{Entry, RECOVERY_LEAP};
 
     fn at(host: u32) -> crate::net::Address {
         format!("db-{host}:1").parse().unwrap()
@@ -190,6 +194,16 @@ mod tests {
         let (mut keeper, repeated) = (keeper(3), Move(n(3), at(9)));
         keeper.on_stored(repeated.apply(keeper.stored()).unwrap());
         assert!(propose(&keeper, &repeated, "-o").contains("Ok("));
+    }
+
+    #[test]
+    fn data_is_lost_only_if_it_precedes_the_recovery() {
+        let (mut keeper, mut theirs) = (keeper(3), Roster::default());
+        let version = 3 * RECOVERY_LEAP;
+        theirs.insert(NodeId::new(1), Entry { version, is_forgotten: false, address: at(1) });
+        keeper.receive(NodeId::new(2), &theirs);
+        let verdicts = [0, RECOVERY_LEAP, version - 1, version].map(|it| keeper.is_lost(it));
+        assert_eq!(verdicts, [true, true, false, false]);
     }
 
     #[test]

@@ -79,7 +79,10 @@ impl Launch {
         }));
         let gate = Arc::clone(inbox.gate());
         let is_checked = !setup.planted.is(Bug::WritesWhenForgotten);
+        let checks = Arc::clone(&admission);
         peers.subscribe(Box::new(move |roster| {
+            checks
+                .set_reused(roster.ever_lost().entries().map(|it| (it.0, it.1.version)).collect());
             gate.set_forgotten(roster.is_forgotten(here) && is_checked);
             true
         }));

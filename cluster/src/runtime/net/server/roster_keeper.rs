@@ -56,7 +56,7 @@ impl RosterKeeper {
                 Ok(RosterTask::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             }
             // The roster stays as it is, so that the operator can still recover from this directory.
-            if self.keeper.is_lost()
+            if self.keeper.is_lost(self.server.admission.disk().map_or(0, |it| it.reused_at()))
                 && !self.planted.is(Bug::KeepsLostNodes)
                 && self.server.admission.condemn("a recovery has since declared this node lost")
             {
