@@ -209,8 +209,10 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
     let advises = |phrase| {
         (is_right || has_listen) && refusal.as_ref().is_some_and(|words| words.contains(phrase))
     };
-    let must_empty = EMPTY_IT.into_iter().any(advises)
-        || advises("check the disk") && site.host(host, |it| it.has_bad_sector);
+    let must_empty = match advises("check the disk") || advises("a retry may succeed") {
+        true => site.host(host, |it| it.has_bad_sector),
+        false => EMPTY_IT.into_iter().any(advises),
+    };
     let (line, port) = site.host(host, |it| (it.right_line.clone(), it.port));
     let restore = site.host(host, |it| it.restore.clone());
     if advises("run the restore again") && !restore.is_empty() {

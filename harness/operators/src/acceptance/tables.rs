@@ -1,6 +1,6 @@
 //! Checks that `quorum` rebuilds lost on-disk storage, unless that storage may hold the only copies of a write.
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use platform::thread::sleep;
 
 use super::{Outcome, Tester};
@@ -36,10 +36,14 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     lost.iter().for_each(|it| restart(it.1));
     if must_wait {
         for _ in 0..2 {
+            // A node waits for a seed that no longer exists before it starts.
+            let is_up = |host| site.metric(host, "cluster_up") == Some(1);
+            tester.eventually(|| {
+                lost.iter().all(|it| is_up(it.1)).ok_or_else(|| anyhow!("a node is down"))
+            })?;
             sleep(5 * SECOND);
             for &(id, host) in &lost {
-                let is_up = site.metric(host, "cluster_up") == Some(1);
-                ensure!(is_up && !site.is_ready(host), "n{id} does not wait for its storage");
+                ensure!(is_up(host) && !site.is_ready(host), "n{id} does not wait for its storage");
                 tester.expect_log(host, start, "put the intact storage back", 2 * lost.len())?;
             }
             // The wait must outlast a restart.
