@@ -336,7 +336,9 @@ pub(crate) fn remove(directory: &Path, name: &str) -> Result<(), DataDirError> {
 /// Reads the file `name` in `directory`, which may have at most `max` bytes. Returns `None` if it does not exist.
 pub(crate) fn read(directory: &Path, name: &str, max: u64) -> Result<Option<String>, DataDirError> {
     let path = directory.join(name);
-    fs::if_present(fs::read_to_string(&path, max)).map_err(failed("read", &path))
+    let text = fs::if_present(fs::read_to_string(&path, max)).map_err(failed("read", &path))?;
+    // An editor may have added a byte order mark.
+    Ok(text.map(|it| it.trim_start_matches('\u{feff}').to_owned()))
 }
 
 /// Like [`read`], but also parses the file.

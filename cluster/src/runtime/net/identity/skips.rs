@@ -132,7 +132,7 @@ impl FromStr for Skips {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut skips = Self::default();
-        let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
+        let lines = (1..).zip(text.lines().map(str::trim));
         for (number, line) in lines.filter(|it| !it.1.is_empty()) {
             skips.read_line(line).ok_or_else(|| format!("line {number} is malformed"))?;
         }
@@ -181,10 +181,7 @@ mod tests {
     #[test]
     fn file_survives_an_editor() {
         let text = "inherited 2 9\ndeleted 11\ndeleted 12\nlacking 13\nunfinished 14\n";
-        assert_eq!(
-            skips(&format!("\u{feff}{}\r\n", text.replace('\n', " \r\n"))).to_string(),
-            text
-        );
+        assert_eq!(skips(&format!("{}\r\n", text.replace('\n', " \r\n"))).to_string(), text);
         assert_eq!("\ndeleted x".parse::<Skips>().unwrap_err(), "line 2 is malformed");
     }
 }

@@ -39,7 +39,7 @@ impl FromStr for Stored {
         if text.trim() == SEVERAL {
             return Ok(Self::Several);
         }
-        let words = text.trim_start_matches('\u{feff}').split_whitespace();
+        let words = text.split_whitespace();
         let ids =
             words.map(|it| it.parse().map(NodeId::new).map_err(|_| format!("{it:?} is no id")));
         Members::new(ids.collect::<Result<Vec<_>, _>>()?)

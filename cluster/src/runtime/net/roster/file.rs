@@ -245,7 +245,7 @@ impl FromStr for RosterFile {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut stored = Self::default();
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        for (number, line) in (1..).zip(text.lines()) {
             stored.parse_line(line).ok_or_else(|| format!("line {number} is malformed"))?;
         }
         // A node that joined would otherwise take an emptied file for a cluster without other nodes.
