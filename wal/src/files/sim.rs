@@ -398,7 +398,7 @@ impl Files for SimDirectory {
                 inode.reach(offset, bytes.len(), true)?;
                 let fits = len.saturating_add(state.room).saturating_sub(offset).min(bytes.len());
                 state.inodes[file.inode].write(offset, &bytes[..fits]);
-                state.room -= (offset + fits).saturating_sub(len);
+                state.room -= state.inodes[file.inode].cache.len() - len;
                 if fits == bytes.len() {
                     return Ok(());
                 }
