@@ -126,6 +126,10 @@ impl Shared {
     pub(crate) fn wait(&self, pid: Pid, condition: Condition, timeout: Duration) {
         self.unwind_if_ended(pid);
         let mut inner = self.lock();
+        if inner.threads[&inner.current].pid != pid {
+            drop(inner);
+            panic!("only the controlling process may wait for other processes");
+        }
         let has_ended = inner.state.processes[pid].exit.is_some();
         let timeout = if has_ended { timeout.min(ENDED_WAIT_MAX) } else { timeout };
         let (tid, deadline) = (inner.current, self.elapsed().saturating_add(timeout));
