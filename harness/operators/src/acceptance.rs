@@ -71,6 +71,7 @@ fn tests(site: &Site) -> Vec<Test> {
     let weighted: [(usize, Test); _] = [
         (1, ("a command misbehaves", commands::check)),
         (1, ("a stranger is handled wrongly", strangers::check)),
+        (1, ("a crowd of strangers is handled wrongly", strangers::check_crowd)),
         // The options of `quorum` do not fit a single node.
         (
             usize::from(is_quorum == 0 && site.members().len() > 1),

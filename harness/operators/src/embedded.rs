@@ -6,6 +6,7 @@
 mod application;
 mod clients;
 mod divergence;
+mod effects;
 mod history;
 mod list;
 mod mismatch;

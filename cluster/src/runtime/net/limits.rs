@@ -67,7 +67,7 @@ impl Default for Limits {
             link_max: 64 << 20,
             requests_max: platform::limit("requests per client", 16_384, 16..=64),
             clients_max: 8192,
-            strangers_max: 10_240,
+            strangers_max: platform::limit("pending handshakes", 10_240, 48..=96),
             greeting_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(2),
             patience: Duration::from_secs(3),

@@ -13,7 +13,7 @@ use super::{Outcome, Tester, in_threads, judge, same};
 use crate::certificates::READER;
 use crate::clients::Application;
 use crate::program::Program;
-use crate::site::{SECOND, wait};
+use crate::site::{DATA, SECOND, wait};
 
 const DIRECTORY: &str = "/backups";
 const FILE: &str = "/backups/maps";
@@ -54,7 +54,41 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         let size = io::copy(&mut state, &mut io::sink())?;
         ensure!(summary.starts_with(&format!("{size} bytes ")), "{size} bytes give {summary:?}");
     }
-    Ok(())
+    (0..4).try_for_each(|_| check_damaged(tester, &bytes))
+}
+
+/// Damages the backup `bytes` at random. `verify` must refuse the file, and `restore` must write nothing.
+fn check_damaged(tester: &mut Tester, bytes: &[u8]) -> Outcome {
+    let (site, (mut bytes, size)) = (tester.site.clone(), (bytes.to_vec(), bytes.len()));
+    // Headers and trailers are a small part of a file.
+    let near = tester.rng.index(size.min(64));
+    let mut offset = [near, size - 1 - near, tester.rng.index(size)][tester.rng.index(3)];
+    let kind = tester.rng.below(3);
+    match kind {
+        0 => bytes[offset] ^= 1 << tester.rng.below(8),
+        1 => bytes.truncate(offset),
+        _ => (offset, bytes) = (size, bytes.repeat(2)),
+    }
+    site.note(format_args!("# /damaged has the damage {kind} at byte {offset} of {size}"));
+    let host = if site.program.has_log() { site.new_host() } else { 0 };
+    site.machine(host).put("/damaged", Some(&Tree::File(bytes)));
+    let (verify, failed) = ("verify /damaged", site.program.negative_code());
+    let refusal =
+        judge(verify, wait(&site.spawn(&site.machine(host), verify)), failed, &["/damaged"])?;
+    let number =
+        |text: &str| text.split(|it: char| !it.is_ascii_digit()).next()?.parse::<usize>().ok();
+    let named = refusal.split_once("at byte ").and_then(|it| number(it.1));
+    ensure!(kind != 2 || named == Some(size), "`verify` does not name the byte {size}: {refusal}");
+    if site.program.has_log() {
+        let restore = format!("restore --data {DATA} --id 1 --voters 1 /damaged");
+        judge(&restore, site.run(host, &restore), failed, &["/damaged"])?;
+        return same(
+            "the journal after a refused restore",
+            site.machine(host).copy(&format!("{DATA}/journal")),
+            None,
+        );
+    }
+    tester.expect("restore /damaged", failed, &["/damaged"]).map(drop)
 }
 
 /// Abandons as many downloads as the leader of `dlock` allows. It must refuse another backup until they expire.

@@ -71,6 +71,11 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         sleep(ELECTION_TIMEOUT * 3 / 4);
         ensure!(election_counts(&site, host) != elections, "the others wait for a closed leader");
     }
+    if absence != Absence::Stop && !is_noticed && has_led {
+        // The others have promised the leader a lease, and cannot know that it has stopped reading.
+        sleep(ELECTION_TIMEOUT / 2);
+        ensure!(election_counts(&site, host) == elections, "an election begins during a lease");
+    }
     sleep(4 * SECOND);
     burst.map(Application::finish).transpose().with_context(|| format!("while n{id} stops"))?;
     client.finish().with_context(|| format!("after {absence:?} of n{id}"))?;
@@ -208,6 +213,10 @@ pub(super) fn check_outage(tester: &mut Tester) -> Outcome {
             "`{command}` does not explain n{id}: {output}"
         );
     }
+    // A change that this node stored would spread when the others return.
+    let change = format!("members move {}=db-99:7001 --timeout 2s", stopped[0].0);
+    tester.expect(&change, 69, &["nothing was done"])?;
+    super::same("the roster", crate::health::roster(&site, survivor), site.wanted_roster())?;
     if site.program == Program::Dlock {
         super::locks::expect_by_url(&site, "locks --timeout 2s", code, &[])?;
     }

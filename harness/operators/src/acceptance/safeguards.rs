@@ -4,6 +4,7 @@
 //! stay hidden behind another. These tests leave the cluster in any state, so they come last.
 
 mod directories;
+mod files;
 mod founding;
 mod layouts;
 mod lists;
@@ -38,6 +39,8 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (true, ("a directory of another cluster is handled wrongly", directories::check_foreign)),
         (true, ("a return from a wrong directory is handled wrongly", directories::check_return)),
         (true, ("a deleted identity is handled wrongly", directories::check_identity)),
+        (true, ("an edited or damaged file is handled wrongly", files::check)),
+        (true, ("a member misses a join", lists::check_missed_join)),
         (true, ("empty nodes disturb a node with data", founding::check_empty_peers)),
         (true, ("`--join` beside a list is handled wrongly", founding::check_seeds)),
         (is_raft, ("an empty initial voter founds a cluster", founding::check_sole_founder)),

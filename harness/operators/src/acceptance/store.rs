@@ -114,7 +114,8 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
     let (before, count) = (totals(tester, Keyspace::Register)?[0], 12);
     site.stop(host);
     let dropped = tester.total("cluster_hints_dropped");
-    sleep(2 * SECOND);
+    let is_given_up = site.options.contains("--hint-window 2s") && tester.rng.below(2) == 0;
+    sleep(if is_given_up { 6 * SECOND } else { 2 * SECOND });
     let unavailable = tester.total("cluster_unavailable");
     let refused = tester.apply(move |site, mut rng| {
         let (store, copies) = (store(site)?, site.members_min());
@@ -146,6 +147,9 @@ fn check_absent_replica(tester: &mut Tester) -> Outcome {
     let expected = before + count * site.members_min();
     // A coordinator may store its hint only when the request times out.
     sleep(2 * SECOND);
+    if is_given_up {
+        same("the hints after the end of the window", tester.total("cluster_hints"), 0)?;
+    }
     site.start(host, &site.host(host, |it| it.line.clone()));
     await_hints(tester, host)?;
     if tester.total("cluster_hints_dropped") == dropped {

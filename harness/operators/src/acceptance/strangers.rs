@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, ensure};
 use cluster::net::Limits;
+use platform::thread::sleep;
 
 use super::{Outcome, Tester, judge, same};
+use crate::clients::Application;
 use crate::site::{SECOND, wait};
 use crate::socket::Socket;
 
@@ -35,7 +39,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         anyhow::Ok([silent, others].map(|all| all.iter().map(|it| it.value).sum::<u64>()))
     };
     // The connections of an earlier test may still be on their way.
-    platform::thread::sleep(SECOND);
+    sleep(SECOND);
     let ([silent, others], start) = (counts(tester)?, site.world.elapsed());
     let (listeners, talkers) = (tester.rng.within(1..=3), tester.rng.within(4..=12));
     site.note(format_args!("# {} strangers connect to db-{host}", listeners + talkers));
@@ -72,6 +76,45 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
     Ok(())
 }
 
+/// Opens more silent connections than a node keeps. The node must close the oldest ones at once, and still admit a client.
+pub(super) fn check_crowd(tester: &mut Tester) -> Outcome {
+    let (site, (_, host)) = (tester.site.clone(), tester.any_member());
+    let address = SocketAddr::new(site.machine(host).ip(), site.host(host, |it| it.port));
+    let (surplus, code) = (tester.rng.index(8) + 1, tester.status_code());
+    site.note(format_args!("# a crowd of strangers connects to db-{host}"));
+    sleep(SECOND);
+    let refusals = || site.metric(host, "cluster_net_refused_full").unwrap_or(0);
+    let (before, is_complete) = (refusals(), Arc::new(AtomicBool::new(false)));
+    let completes = Arc::clone(&is_complete);
+    let crowd = Application::start(&site, move |_| {
+        let connect = |_| Socket::connect(address, platform::now() + SECOND);
+        let count = Limits::default().strangers_max + surplus;
+        let mut crowd = (0..count).map(connect).collect::<Result<Vec<_>, _>>()?;
+        await_end(crowd.remove(0), platform::now() + SECOND / 4)
+            .context("the oldest connection")?;
+        let newest = crowd.last_mut().context("no connection")?;
+        let kept = newest.receive(&mut Vec::new(), platform::now() + SECOND / 4);
+        same("the newest connection", kept.map_err(|it| it.kind()), Err(ErrorKind::TimedOut))?;
+        completes.store(true, Ordering::Relaxed);
+        sleep(2 * SECOND);
+        Ok(())
+    });
+    // An incomplete crowd has failed, and reports why.
+    if (0..40).any(|_| {
+        sleep(SECOND / 10);
+        is_complete.load(Ordering::Relaxed)
+    }) {
+        same("the evicted connections", refusals() - before, surplus as u64)?;
+        judge(
+            "status",
+            wait(&site.spawn_client("status --timeout 1s", &site.address(host))),
+            code,
+            &[],
+        )?;
+    }
+    crowd.finish()
+}
+
 fn await_end(mut socket: Socket, deadline: std::time::Instant) -> Outcome {
     let mut attempts = std::iter::repeat_with(|| socket.receive(&mut Vec::new(), deadline));
     let end = attempts.find_map(Result::err).map(|it| it.kind());
@@ -88,7 +131,7 @@ pub(super) fn check_namesake(tester: &mut Tester) -> Outcome {
     let namesake = site.spawn_node(&site.machine(host), &format!("--id 98 --nodes 98={address}"));
     tester.eventually(|| same("the other cluster's readiness", site.is_ready(host), true))?;
     // A cluster receives its lineage within a second.
-    platform::thread::sleep(2 * SECOND);
+    sleep(2 * SECOND);
     let status = |contacts: String| wait(&site.spawn_client("status", &contacts));
     let table = judge("status", status(format!("{address},{}", site.contacts(0))), code, &[])?;
     ensure!(!table.contains("n98"), "`status` prints {table:?}");
@@ -103,7 +146,7 @@ pub(super) fn check_namesake(tester: &mut Tester) -> Outcome {
     processes.iter().for_each(|it| it.set_frozen(true));
     let clients = [format!("{address},{}", site.contacts(0)), format!("98={address},{entries}")]
         .map(|contacts| site.spawn_client("status", &contacts));
-    platform::thread::sleep(SECOND / 2);
+    sleep(SECOND / 2);
     processes.iter().for_each(|it| it.set_frozen(false));
     let [by_seeds, by_ids] = clients.map(|it| wait(&it).output);
     ensure!(!by_seeds.contains("n98"), "`status` prints {by_seeds:?}");

@@ -14,7 +14,7 @@ use raft::{Client, Config, Event, Group, GroupId, Handle};
 use super::history::History;
 use super::list::{AnyList, List};
 use super::settings::{Kind, Settings};
-use super::{clients, servers};
+use super::{clients, effects, servers};
 use crate::site::{DATA, SECOND};
 
 pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
@@ -114,7 +114,8 @@ fn work<S: AnyList, N: Node>(
     if let Some(failure) = failed.wait_for(Duration::ZERO) {
         bail!("{failure}");
     }
-    clients::audit(history, handles)
+    clients::audit(history, handles)?;
+    effects::check(history, &handles[0], cluster, &mut rng)
 }
 
 /// Returns a fault, and the steps that end it before all nodes are restarted.

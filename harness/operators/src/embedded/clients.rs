@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cluster::Rng;
 use cluster::call::Call;
+use cluster::{NodeId, Rng, Role};
 use platform::fs;
 use raft::backup::Reader;
 use raft::service::WatchError;
@@ -83,7 +83,11 @@ fn start_kind<S: AnyList>(
 }
 
 /// Appends a number to a healthy group, and returns the new length.
-fn write<S: AnyList>(history: &History, group: usize, handle: &Handle<S>) -> anyhow::Result<usize> {
+pub(super) fn write<S: AnyList>(
+    history: &History,
+    group: usize,
+    handle: &Handle<S>,
+) -> anyhow::Result<usize> {
     let (number, floor) = (platform::random(), history.length(group));
     let position = handle.write(number).wait().context("cannot write")?;
     history.check_length(position, floor);
@@ -107,7 +111,24 @@ pub(super) fn audit<S: AnyList>(
             let call = start_kind(history, group, handle, kind, &mut rng);
             call.wait().with_context(|| format!("a call of the kind {kind} fails"))?;
         }
+        handle.members().iter().try_for_each(|&node| check_status(handle, node))?;
     }
+    Ok(())
+}
+
+/// Checks that the status of a healthy `node` is consistent, and that only a leader lists the other nodes as followers.
+fn check_status<S: AnyList>(handle: &Handle<S>, node: NodeId) -> anyhow::Result<()> {
+    let status = handle.status(node).wait().with_context(|| format!("{node} has no status"))?;
+    let leads = status.role == Role::Leader;
+    let others = handle.members().iter().copied().filter(|&it| leads && it != node);
+    ensure!(
+        status.node == node
+            && leads == (status.leader == Some(node))
+            && [status.snapshot, status.applied, status.commit, status.last].is_sorted()
+            && status.followers.iter().map(|it| it.node).eq(others)
+            && status.followers.iter().all(|it| it.matched <= status.last),
+        "{node} reports {status:?}"
+    );
     Ok(())
 }
 

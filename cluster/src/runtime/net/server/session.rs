@@ -95,6 +95,11 @@ impl Session {
     ) -> Arc<Self> {
         connection.charge(budgets.all.share());
         let clients = Arc::clone(&budgets.clients);
+        // A connection without another owner has outlived its session. Real servers have too many to check.
+        debug_assert!(
+            !platform::is_simulated()
+                || lock(&clients.0).iter().all(|it| Arc::strong_count(it) > 1)
+        );
         lock(&clients.0).push(Arc::clone(&connection));
         let asked = Arc::clone(&budgets.asked);
         let (answers, net) = (Arc::clone(answers), Arc::clone(net));

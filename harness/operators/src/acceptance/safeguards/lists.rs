@@ -102,3 +102,25 @@ pub(super) fn check_own_address(tester: &mut Tester) -> Outcome {
     site.members().into_values().try_for_each(|host| expect_right_roster(tester, host))?;
     tester.await_ready(host)
 }
+
+/// Adds a node while a member is down. That member must learn of it from the new node, even if no other node runs.
+pub(super) fn check_missed_join(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let (absent, others) = (members[0], &members[1..]);
+    site.stop(absent.1);
+    let (id, host) = tester.join_through(others[0].1);
+    tester.eventually(|| {
+        same(
+            "the new node's peers",
+            site.metric(host, "cluster_net_peers"),
+            Some(others.len() as u64),
+        )
+    })?;
+    sleep(super::AGE);
+    tester.stop_all(others);
+    let start = site.world.elapsed();
+    site.start(absent.1, &site.host(absent.1, |it| it.line.clone()));
+    sleep(super::AGE);
+    same("the peers", site.metric(absent.1, "cluster_net_peers"), Some(1))?;
+    tester.expect_log(absent.1, start, &format!("{id}={}", site.address(host)), 1)
+}
