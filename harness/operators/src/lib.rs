@@ -10,6 +10,7 @@
 //! fault, if a refusal names no remedy, or if the documented repairs do not make the cluster healthy.
 
 mod acceptance;
+pub mod calls;
 mod certificates;
 mod clients;
 mod datacentres;
@@ -20,6 +21,7 @@ mod floods;
 mod health;
 mod ledger;
 pub mod lock_client;
+pub mod log;
 mod operator;
 mod plan;
 mod procedures;

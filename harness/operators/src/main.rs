@@ -22,7 +22,7 @@ const BLOCK: u64 = 250;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask operators")]
 struct Args {
-    /// Run only this program, the application that embeds `raft`, or the lock client; can be repeated
+    /// Run only this program, the application that embeds `raft`, the retries of calls, the log or the lock client; can be repeated
     #[arg(long, short)]
     program: Vec<Subject>,
     /// The number of seeds per program
@@ -43,10 +43,10 @@ struct Args {
     /// Print each failure on one line, without shrinking it
     #[arg(long, conflicts_with = "seed")]
     brief: bool,
-    /// Plant this bug in the servers or the lock client, such as `FoundsUnasked`
+    /// Plant this bug in the servers, the log or the lock client, such as `FoundsUnasked`
     #[arg(long, value_parser = bug)]
     plant: Option<Bug>,
-    /// Also plant each bug of the lock client, and fail unless a seed catches it
+    /// Also plant each bug of the log and the lock client, and fail unless a seed catches it
     #[arg(long, conflicts_with_all = ["seed", "plant"])]
     catch: bool,
 }
@@ -54,12 +54,29 @@ struct Args {
 #[derive(Clone, Copy)]
 enum Bug {
     Server(cluster::net::Bug),
+    Log(wal::Mutant),
     LockClient(dlock::client::Bug),
 }
 
 impl Bug {
+    fn all() -> impl Iterator<Item = Self> {
+        let of_servers = cluster::net::Bug::ALL.iter().copied().map(Self::Server);
+        let of_clients = dlock::client::Bug::ALL.iter().copied().map(Self::LockClient);
+        of_servers.chain(wal::Mutant::ALL.map(Self::Log)).chain(of_clients)
+    }
+
+    /// Returns the only subject that has this bug. A bug of the servers has several.
+    fn subject(self) -> Option<Subject> {
+        match self {
+            Self::Server(_) => None,
+            Self::Log(_) => Some(Subject::Wal),
+            Self::LockClient(_) => Some(Subject::LockClient),
+        }
+    }
+
     fn applies_to(self, subject: Subject) -> bool {
-        matches!(self, Self::LockClient(_)) == (subject == Subject::LockClient)
+        let has_servers = !matches!(subject, Subject::Calls | Subject::Wal | Subject::LockClient);
+        self.subject().map_or(has_servers, |it| it == subject)
     }
 }
 
@@ -67,6 +84,7 @@ impl fmt::Debug for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(bug) => bug.fmt(f),
+            Self::Log(bug) => bug.fmt(f),
             Self::LockClient(bug) => bug.fmt(f),
         }
     }
@@ -79,6 +97,8 @@ enum Subject {
     Dlock,
     Quorum,
     Embedded,
+    Calls,
+    Wal,
     LockClient,
 }
 
@@ -96,7 +116,7 @@ impl Args {
             Subject::Raft => Program::Raft,
             Subject::Dlock => Program::Dlock,
             Subject::Quorum => Program::Quorum,
-            Subject::Embedded | Subject::LockClient => return None,
+            Subject::Embedded | Subject::Calls | Subject::Wal | Subject::LockClient => return None,
         };
         Some(Plan::draw(program, seed).with_bug(self.server_bug()))
     }
@@ -106,9 +126,16 @@ impl Args {
     }
 
     fn run(&self, subject: Subject, seed: u64) -> Report {
-        match (self.plan(subject, seed), subject, self.plant) {
+        self.run_with(subject, seed, self.plant)
+    }
+
+    fn run_with(&self, subject: Subject, seed: u64, bug: Option<Bug>) -> Report {
+        match (self.plan(subject, seed), subject, bug) {
             (Some(plan), ..) => operators::run(&plan),
             (None, Subject::Embedded, _) => operators::embedded::run(seed, self.server_bug()),
+            (None, Subject::Calls, _) => operators::calls::run(seed),
+            (None, _, Some(Bug::Log(bug))) => operators::log::run(seed, Some(bug)),
+            (None, Subject::Wal, _) => operators::log::run(seed, None),
             (None, _, Some(Bug::LockClient(bug))) => operators::lock_client::run(seed, Some(bug)),
             (None, ..) => operators::lock_client::run(seed, None),
         }
@@ -122,9 +149,9 @@ impl Args {
     }
 
     fn selects(&self, subject: Subject) -> bool {
-        match self.plant {
+        match self.plant.map(Bug::subject) {
             _ if !self.program.is_empty() => self.program.contains(&subject),
-            Some(Bug::LockClient(_)) => subject == Subject::LockClient,
+            Some(Some(only)) => subject == only,
             None if self.matching.is_empty() => true,
             _ => self.plan(subject, 0).is_some(),
         }
@@ -132,10 +159,7 @@ impl Args {
 }
 
 fn bug(name: &str) -> Result<Bug, String> {
-    let of_servers = cluster::net::Bug::ALL.iter().copied().map(Bug::Server);
-    let all = Vec::from_iter(
-        of_servers.chain(dlock::client::Bug::ALL.iter().copied().map(Bug::LockClient)),
-    );
+    let all = Vec::from_iter(Bug::all());
     let found = all.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
     found.copied().ok_or_else(|| format!("expected one of {all:?}"))
 }
@@ -174,21 +198,21 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
             None => survey(program, args)?,
         };
     }
-    has_failed |= args.catch && misses_planted_bugs()?;
+    has_failed |= args.catch && misses_planted_bugs(args)?;
     Ok(ExitCode::from(u8::from(has_failed)))
 }
 
-/// Searches for each planted bug of the lock client. Returns `true` if one escapes.
-fn misses_planted_bugs() -> anyhow::Result<bool> {
-    for &bug in dlock::client::Bug::ALL {
-        let run = |seed| Some((seed, operators::lock_client::run(seed, Some(bug)).failure?));
-        let is_caused =
-            |&(seed, _): &(u64, _)| operators::lock_client::run(seed, None).failure.is_none();
+/// Searches for each planted bug of the log and the lock client, if they are selected. Returns `true` if one escapes.
+fn misses_planted_bugs(args: &Args) -> anyhow::Result<bool> {
+    for bug in Bug::all() {
+        let Some(subject) = bug.subject().filter(|&it| args.selects(it)) else { continue };
+        let run = |seed| Some((seed, args.run_with(subject, seed, Some(bug)).failure?));
+        let is_caused = |&(seed, _): &(u64, _)| args.run(subject, seed).failure.is_none();
         let Some((seed, failure)) = (0..=BLOCK).filter_map(run).find(is_caused) else {
-            say!("lock-client seed {BLOCK}: no run up to this one catches {bug:?}")?;
+            say!("{subject} seed {BLOCK}: no run up to this one catches {bug:?}")?;
             return Ok(true);
         };
-        say!("lock-client  run {seed} catches {bug:?}: {}", failure.rule)?;
+        say!("{subject:<11}  run {seed} catches {bug:?}: {}", failure.rule)?;
     }
     Ok(false)
 }

@@ -27,6 +27,23 @@ pub struct Report {
 }
 
 impl Report {
+    /// Runs `main` as the only process of a new world, and completes its report.
+    pub(crate) fn of_process(
+        seed: u64,
+        main: impl FnOnce(&World) -> Self + Send + 'static,
+    ) -> Self {
+        Self::of(seed, move |world| {
+            let (own, (sender, report)) = (world.clone(), crossbeam_channel::bounded(1));
+            let main = move || u8::from(sender.send(main(&own)).is_err());
+            world.add_machine().spawn(&["application"], main).wait(Duration::from_hours(1));
+            let report = report.try_recv().unwrap_or_else(|_| Self {
+                failure: Some(Failure::new("a thread hangs", "the application does not finish")),
+                ..Self::default()
+            });
+            Self { failure: Failure::of_panic(world).or(report.failure), ..report }
+        })
+    }
+
     /// Runs `control` in a new world, and completes its report.
     pub(crate) fn of(seed: u64, control: impl FnOnce(&World) -> Self + Send + 'static) -> Self {
         crate::telemetry::install();

@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, Result};
 use wal::{Options, Restart, Trouble};
+use wal_model::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
+use wal_model::{Step, World};
 
-use crate::world::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
-use crate::world::{Step, World};
 use crate::{check, small};
 
 /// Returns a workload that creates and recycles segments, compacts, closes and reopens the log.

@@ -4,11 +4,11 @@ use std::slice;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wal::{OnCorruption, OpenError, Options, Restart, Sequence, SimDirectory, Trouble};
+use wal_model::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
+use wal_model::{World, edit, read};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::world::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
-use crate::world::{FIRST, SECOND, World, edit, read};
-use crate::{check, small};
+use crate::{FIRST, SECOND, check, small};
 
 /// The offset of the first batch, after the segment header and the start frame.
 const BATCHES: usize = 96 + 64;

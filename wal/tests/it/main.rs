@@ -11,9 +11,12 @@ mod page_cache;
 mod real;
 mod refuse;
 mod space;
-mod world;
 
 use wal::Options;
+
+const FIRST: &str = "segment-00000000000000000001";
+const SECOND: &str = "segment-00000000000000000002";
+const THIRD: &str = "segment-00000000000000000003";
 
 /// Runs a scenario without a planted bug, and panics if it fails.
 #[track_caller]

@@ -3,10 +3,10 @@
 use anyhow::{Result, ensure};
 use proptest::prelude::*;
 use wal::{Options, Restart, Sequence};
+use wal_model::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
+use wal_model::{Step, World};
 
-use crate::world::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
-use crate::world::{FIRST, Step, World};
-use crate::{check, small};
+use crate::{FIRST, check, small};
 
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![

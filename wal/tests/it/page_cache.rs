@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use wal::{AppendError, Options, Restart, SyncError, Trouble};
+use wal_model::Step::{Append, RollOver, Sync};
+use wal_model::World;
 
-use crate::world::Step::{Append, RollOver, Sync};
-use crate::world::{SECOND, World};
-use crate::{check, small};
+use crate::{SECOND, check, small};
 
 #[test]
 fn a_failed_sync_poisons_the_log() {

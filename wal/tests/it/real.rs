@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 use tempfile::TempDir;
 use wal::{AppendError, Files as _, OpenError, Options, Os, Recovered, Replay, Sequence, Wal};
+use wal_model::FIRST;
 
 use crate::small;
-use crate::world::FIRST;
 
 fn read(path: &Path) -> Result<(Wal, Recovered, Vec<Vec<u8>>), OpenError> {
     let mut records = Vec::new();

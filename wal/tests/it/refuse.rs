@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use wal::{OpenError, Options, OptionsError, Restart};
+use wal_model::Step::{Append, Close, Compact, Crash, Reopen, RollOver, Sync};
+use wal_model::{World, edit};
 
-use crate::world::Step::{Append, Close, Compact, Crash, Reopen, RollOver, Sync};
-use crate::world::{FIRST, SECOND, THIRD, World, edit};
-use crate::{check, small};
+use crate::{FIRST, SECOND, THIRD, check, small};
 
 /// Creates and closes a log of three segments with one record each.
 fn three(options: &Options) -> Result<World> {

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use wal::{Options, Sequence, segment_name};
+use wal_model::Step::{Append, Close, Compact, Reopen, RollOver, Sync};
+use wal_model::World;
 
-use crate::small;
-use crate::world::Step::{Append, Close, Compact, Reopen, RollOver, Sync};
-use crate::world::{FIRST, SECOND, World};
+use crate::{FIRST, SECOND, small};
 
 /// Returns the lengths of the files whose names start with `prefix`.
 fn lengths(world: &World, prefix: &str) -> Vec<usize> {

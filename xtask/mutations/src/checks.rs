@@ -17,7 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::build::{Executable, Stage};
 use crate::switch::{ACTIVE, REACHED};
 
-const SUBJECTS: [&str; 6] = ["bully", "raft", "dlock", "quorum", "embedded", "lock-client"];
+const SUBJECTS: [&str; 8] =
+    ["bully", "raft", "dlock", "quorum", "embedded", "calls", "wal", "lock-client"];
 /// The number of seeds per subject in `cargo xtask conformance`.
 const OPERATOR_SEEDS: u64 = 100;
 /// The memory that a check may use, in bytes. A mutation may allocate without end.
@@ -79,6 +80,9 @@ pub(crate) fn of_suite(programs: &[Executable], is_quick: bool) -> anyhow::Resul
     quick.extend(baselines);
     // These checks test the checkers. They come last, because they fail also if a mutation merely hides a planted bug.
     let planted = planted_bugs(&xtask)?.into_iter().map(|it| format!("xtask mutants {it}"));
+    let planted = planted.chain(
+        ["wal", "lock-client"].map(|it| format!("operators --program {it} --seeds 0 --catch")),
+    );
     let slow = slow.into_iter().map(|it| it.1).chain(searches).filter(|_| !is_quick);
     quick.into_iter().chain(slow).chain(planted).map(check).collect()
 }

@@ -12,7 +12,7 @@ pub(super) const LOCK_CLIENT: &str = "lock-client";
 /// The name of each drill, its implementation, and the subjects of `cargo xtask operators` that it runs.
 pub(super) const DRILLS: [(&str, &str, &[&str]); 5] = [
     (OPERATOR, "bully", &["bully"]),
-    (OPERATOR, "raft", &["raft", "embedded"]),
+    (OPERATOR, "raft", &["raft", "embedded", "calls", "wal"]),
     (OPERATOR, "dlock", &["dlock"]),
     (OPERATOR, "quorum", &["quorum"]),
     (LOCK_CLIENT, "dlock", &[LOCK_CLIENT]),
@@ -27,12 +27,11 @@ pub(super) fn run(
     seeds: Range<u64>,
 ) -> anyhow::Result<DrillResult> {
     let (first, count) = (seeds.start, seeds.end - seeds.start);
-    let args = format!("--quiet -- --brief --first-seed {first} --seeds {count}");
+    let args = format!("--quiet -- --brief --catch --first-seed {first} --seeds {count}");
     let mut command = launcher::operators();
     let output = command
         .args(args.split(' '))
         .args(programs.iter().flat_map(|it| ["--program", it]))
-        .args((name == LOCK_CLIENT).then_some("--catch"))
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start cargo")?;

@@ -1,32 +1,41 @@
-//! The test fixture: a log on a simulated disk, and a model of its expected contents.
+//! A log on a simulated disk, and a model of its expected contents. The tests of `wal` and the failure suite share them.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wal::{Options, Recovered, Replay, Restart, Sequence, SimDirectory, Wal};
 
-pub(crate) const FIRST: &str = "segment-00000000000000000001";
-pub(crate) const SECOND: &str = "segment-00000000000000000002";
-pub(crate) const THIRD: &str = "segment-00000000000000000003";
-
+/// An operation on the log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Step {
+#[non_exhaustive]
+pub enum Step {
+    /// Appends a record of this length.
     Append(usize),
+    /// Sets a head of this length.
     Head(usize),
+    /// Syncs the log.
     Sync,
     /// Compacts the log, keeping this many of the most recent records.
     Compact(u64),
+    /// Starts a new segment.
     RollOver,
+    /// Closes the log. The next step opens it.
     Close,
+    /// Drops the log without closing it, and opens it.
     Reopen,
+    /// Crashes, and opens the log.
     Crash(Restart),
 }
 
 /// A state that recovery may return: the number of records, and the head.
 type Boundary = (u64, Option<Vec<u8>>);
 
-pub(crate) struct World {
-    pub(crate) directory: SimDirectory,
-    pub(crate) options: Options,
-    pub(crate) wal: Option<Wal<SimDirectory>>,
+/// A log and its model.
+pub struct World {
+    /// The files of the log.
+    pub directory: SimDirectory,
+    /// The options of the next open.
+    pub options: Options,
+    /// The log, while it is open.
+    pub wal: Option<Wal<SimDirectory>>,
     /// All appended records. Record `n` is at index `n - 1`.
     records: Vec<Vec<u8>>,
     head: Option<Vec<u8>>,
@@ -42,7 +51,8 @@ pub(crate) struct World {
 /// An open log, the result of recovery, and the replayed records.
 type Opened = (Wal<SimDirectory>, Recovered, Vec<(Sequence, Vec<u8>)>);
 
-pub(crate) fn read(directory: &SimDirectory, options: &Options) -> Result<Opened, wal::OpenError> {
+/// Opens the log in `directory`.
+pub fn read(directory: &SimDirectory, options: &Options) -> Result<Opened, wal::OpenError> {
     let mut records = Vec::new();
     let visit = |replay: Replay<'_>| match replay {
         Replay::Record { sequence, bytes } => records.push((sequence, bytes.to_vec())),
@@ -52,14 +62,16 @@ pub(crate) fn read(directory: &SimDirectory, options: &Options) -> Result<Opened
     Ok((wal, recovered, records))
 }
 
-pub(crate) fn edit(directory: &SimDirectory, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
+/// Changes the contents of the file `name` durably.
+pub fn edit(directory: &SimDirectory, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = directory.contents(name).expect("the file exists");
     change(&mut bytes);
     directory.put(name, &bytes);
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, options: Options) -> Self {
+    /// Creates an empty directory. `seed` determines the effects of its faults.
+    pub fn new(seed: u64, options: Options) -> Self {
         Self {
             directory: SimDirectory::new(seed),
             options,
@@ -73,20 +85,31 @@ impl World {
         }
     }
 
-    pub(crate) fn after(seed: u64, options: Options, steps: &[Step]) -> Result<Self> {
+    /// Like [`new`](Self::new), and then applies `steps`.
+    pub fn after(seed: u64, options: Options, steps: &[Step]) -> Result<Self> {
         let mut world = Self::new(seed, options);
         world.run(steps)?;
         Ok(world)
     }
 
     /// Applies `steps` in order, and stops at the first failure.
-    pub(crate) fn run(&mut self, steps: &[Step]) -> Result<()> {
+    pub fn run(&mut self, steps: &[Step]) -> Result<()> {
         steps.iter().try_for_each(|&step| self.step(step))
     }
 
     /// Opens the log without checking it against the model.
-    pub(crate) fn read(&self) -> Result<Opened, wal::OpenError> {
+    pub fn read(&self) -> Result<Opened, wal::OpenError> {
         read(&self.directory, &self.options)
+    }
+
+    /// Returns the record that was appended with `sequence`.
+    pub fn record(&self, sequence: Sequence) -> Option<&[u8]> {
+        self.records.get(sequence.get().checked_sub(1)? as usize).map(Vec::as_slice)
+    }
+
+    /// Returns the sequence numbers of the records that no compaction has released.
+    pub fn needed(&self) -> impl Iterator<Item = Sequence> {
+        (self.kept..=self.records.len() as u64).map(Sequence::new)
     }
 
     /// Returns unique contents for a record.
@@ -97,7 +120,7 @@ impl World {
     }
 
     /// Applies `step` to the log and the model. Fails if the log returns an error or differs from the model.
-    pub(crate) fn step(&mut self, step: Step) -> Result<()> {
+    pub fn step(&mut self, step: Step) -> Result<()> {
         if self.wal.is_none() && !matches!(step, Step::Reopen | Step::Crash(_)) {
             self.open()?;
         }
@@ -169,20 +192,21 @@ impl World {
         Ok(())
     }
 
-    pub(crate) fn crash(&mut self, restart: Restart) {
+    /// Crashes, and leaves the log closed.
+    pub fn crash(&mut self, restart: Restart) {
         self.wal = None;
         self.directory.restart(restart);
     }
 
     /// Opens the log and checks it against the model. The recovered state counts as durable afterwards.
-    pub(crate) fn open(&mut self) -> Result<Recovered> {
+    pub fn open(&mut self) -> Result<Recovered> {
         let recovered = self.open_losing(0)?;
         ensure!(recovered.gaps.is_empty(), "expected no gaps");
         Ok(recovered)
     }
 
     /// Like `open`, but allows the last `lost` durable batches to be missing.
-    pub(crate) fn open_losing(&mut self, lost: usize) -> Result<Recovered> {
+    pub fn open_losing(&mut self, lost: usize) -> Result<Recovered> {
         let (wal, recovered, records) = read(&self.directory, &self.options).context("opening")?;
         let first = recovered.first.get();
         ensure!(first <= self.kept, "the log starts at {first}, expected at most {}", self.kept);
