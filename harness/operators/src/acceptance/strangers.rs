@@ -99,18 +99,12 @@ pub(super) fn check_crowd(tester: &mut Tester) -> Outcome {
         sleep(2 * SECOND);
         Ok(())
     });
+    let mut glances = (0..40).inspect(|_| sleep(SECOND / 10));
     // An incomplete crowd has failed, and reports why.
-    if (0..40).any(|_| {
-        sleep(SECOND / 10);
-        is_complete.load(Ordering::Relaxed)
-    }) {
+    if glances.any(|_| is_complete.load(Ordering::Relaxed)) {
         same("the evicted connections", refusals() - before, surplus as u64)?;
-        judge(
-            "status",
-            wait(&site.spawn_client("status --timeout 1s", &site.address(host))),
-            code,
-            &[],
-        )?;
+        let status = site.spawn_client("status --timeout 1s", &site.address(host));
+        judge("status", wait(&status), code, &[])?;
     }
     crowd.finish()
 }

@@ -138,8 +138,11 @@ pub(super) fn audit_watch<S: AnyList>(history: &History, client: &Client<S>) -> 
     let (index, list) = client.read_indexed(()).wait().context("cannot read with an index")?;
     history.read(0, &list, floor);
     let mut watch = client.watch(index);
+    let mut next = Call::run(async move { watch.next().await });
+    // A watch that has not reached a node yet may fall behind a snapshot of the write.
+    ensure!(next.wait_for(SECOND / 4).is_none(), "a watch returns without a write");
     write(history, 0, client)?;
-    let next = Call::run(async move { watch.next().await }).wait_for(5 * SECOND);
+    let next = next.wait_for(5 * SECOND);
     history.place(next.context("a watch misses a write")??.command, Some((0, list.len())));
     Ok(())
 }
