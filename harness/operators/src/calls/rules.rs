@@ -191,7 +191,7 @@ impl Record {
         let is_busy = self.attempts.iter().any(|it| it.prompt() == Some(Ok(Response::Busy)));
         match &reply.outcome {
             Ok(Response::Busy) => {
-                ensure!(self.is_idempotent || !may_have_effect, "a rejection hides an effect")
+                ensure!(self.is_idempotent || !may_have_effect, "a rejection hides an effect");
             }
             Ok(Response::Invalid) => ensure!(!may_have_effect, "a refusal hides an effect"),
             Ok(response) => anyhow::bail!("the call returns {response:?}"),
