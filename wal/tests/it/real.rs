@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 use tempfile::TempDir;
 use wal::{AppendError, Files as _, OpenError, Options, Os, Recovered, Replay, Sequence, Wal};
-use wal_model::FIRST;
+
+use crate::FIRST;
 
 use crate::small;
 
