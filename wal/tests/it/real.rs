@@ -13,9 +13,7 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 use wal::{AppendError, Files as _, OpenError, Options, Os, Recovered, Replay, Sequence, Wal};
 
-use crate::FIRST;
-
-use crate::small;
+use crate::{FIRST, small};
 
 fn read(path: &Path) -> Result<(Wal, Recovered, Vec<Vec<u8>>), OpenError> {
     let mut records = Vec::new();
