@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use platform::fs::{self, Mode};
 use rustls::client::{Resumption, verify_server_name};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig};
 
 use super::{TlsError, pem};
 use crate::runtime::lock;
@@ -225,11 +226,7 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     let chain = pem::certificates(&contents[1]).map_err(|error| problem(own, error))?;
     let key = pem::key(&contents[2]).map_err(|error| problem(key_file, error))?;
     let roots = Arc::new(roots);
-    #[allow(
-        deprecated,
-        reason = "with a second provider in the build, a program's own use of the default one would panic"
-    )]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(provider());
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
             .build()
@@ -264,6 +261,19 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     Ok(Loaded { accepting, connecting, roots, expiry, chain: chain.into(), verifier })
 }
 
+/// Returns the algorithms of `ring`, with P-384 as the last choice for the key exchange.
+///
+/// That curve makes a handshake several times slower than X25519, and handshakes run on the event loop.
+fn provider() -> CryptoProvider {
+    #[allow(
+        deprecated,
+        reason = "with a second provider in the build, a program's own use of the default one would panic"
+    )]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
+    provider
+}
+
 /// Returns the earliest expiry time of the first certificate in `chain` and the intermediates on its path.
 ///
 /// rustls exposes an expiry time only in the error for an expired certificate. This function therefore verifies the
@@ -295,4 +305,29 @@ fn unreadable(path: &Path, error: &std::io::Error) -> TlsError {
 
 fn problem(path: &Path, problem: impl ToString) -> TlsError {
     TlsError { path: path.to_owned(), problem: problem.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{ClientConnection, ServerConnection};
+    use testkit::Authority;
+
+    use super::*;
+
+    #[test]
+    fn nodes_exchange_keys_with_x25519() {
+        let authority = Authority::new();
+        authority.sign("n1", "n1.maps", 2100);
+        let paths = ["ca.pem", "n1.pem", "n1.key"].map(|file| authority.path(file));
+        let (loaded, _) = Credentials::open(paths).unwrap().refresh();
+        let name = "n1.maps".try_into().unwrap();
+        let mut client = ClientConnection::new(loaded.connecting, name).unwrap();
+        let mut server = ServerConnection::new(loaded.accepting).unwrap();
+        let mut hello = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+        server.read_tls(&mut &hello[..]).unwrap();
+        server.process_new_packets().unwrap();
+        let group = server.negotiated_key_exchange_group().map(|it| it.name());
+        assert_eq!(group, Some(NamedGroup::X25519));
+    }
 }
