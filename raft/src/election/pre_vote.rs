@@ -191,7 +191,11 @@ impl<S: StateMachine> Raft<S> {
         let borrowed = entries.len() - held;
         if self.truncate_and_append(entries, prev.index) {
             self.counts.borrowed += borrowed as u64;
-            self.pre_vote(now, self.log.last());
+            // The entries may have replaced the configuration that made this node a voter.
+            match self.may_stand() {
+                true => self.pre_vote(now, self.log.last()),
+                false => self.step_down(now),
+            }
         }
     }
 }
