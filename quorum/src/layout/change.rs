@@ -26,6 +26,9 @@
 //! A write that completed under layout 1 alone was durable on a write quorum before those replicas learned of the
 //! change. A filled node has fetched from at least one of those replicas since then. The same argument covers a ballot
 //! that a majority has promised for a cell.
+//!
+//! A change begins only after all nodes of the new layout have completed the last one. Otherwise, such a node could
+//! confirm a write for a key that it held before the last change, and then drop that key.
 
 use std::collections::BTreeMap;
 
@@ -153,6 +156,12 @@ impl LayoutManager {
         let is_current =
             |told: &Told| told.stage >= env.layouts.stage() && told.incarnation == op.incarnation;
         env.layouts.newest() == 1 || self.told.get(&node).is_some_and(is_current)
+    }
+
+    /// Returns `true` if `node` is known to have reached this node's stage.
+    pub(super) fn has_reached_stage(&self, env: &Common, node: NodeId) -> bool {
+        let has_told = self.told.get(&node).is_some_and(|told| told.stage >= env.layouts.stage());
+        has_told || node == env.id || env.layouts.newest() == 1
     }
 
     /// Sends this node's layouts and fill status to `node`, once they are durable. If `asks` is set, `node` replies

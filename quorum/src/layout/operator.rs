@@ -124,6 +124,9 @@ impl LayoutManager {
             let expected = "is not up, or is still rebuilding a lost disk";
             return Err(format!("{silent} {expected}{NEEDS_ALL}"));
         }
+        if let Some(late) = nodes.iter().find(|&node| !self.has_reached_stage(env, node)) {
+            return Err(format!("{late} has not completed the last change{TRY_AGAIN}"));
+        }
         Ok(Plan::Begin(next))
     }
 

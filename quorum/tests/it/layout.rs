@@ -477,3 +477,19 @@ fn new_nodes_receive_only_the_keys_that_they_gain() {
     assert!(sent.get() > 0);
     assert_eq!([1, 4].map(|node| rig.gauge(n(node), "keys")), [KEYS.into(), 0]);
 }
+
+/// Such a node would confirm writes with the copies of its old layout, and then drop those copies.
+#[test]
+fn change_waits_for_a_node_that_has_missed_the_last_change() {
+    let mut rig = Rig::new(Config::default(), 4);
+    assert_eq!(changed(&mut rig, 1, &[1, 2, 3]).refused, None);
+    let is_missed = |letter: &Letter| is_told(letter, 3);
+    rig.request(n(1), change(&[1, 2, 4]));
+    rig.run(A_WHILE, dropping(is_missed));
+    assert_eq!([1, 3].map(|id| rig.node(n(id)).layouts().current.number()), [3, 2]);
+    let early = rig.send(n(1), change(&[1, 3, 4]), dropping(is_missed));
+    let refusal = decoded::<LayoutStatus>(&rig.reply(early)).refused.expect("refused");
+    assert!(refusal.contains("n3 has not completed the last change"), "{refusal}");
+    rig.run(A_WHILE, all);
+    assert_eq!(changed(&mut rig, 1, &[1, 3, 4]).refused, None);
+}
