@@ -10,6 +10,7 @@
 
 mod answers;
 mod batch;
+pub(crate) mod counted;
 mod forward;
 mod handoff;
 pub(crate) mod hints;

@@ -3,10 +3,14 @@
 //! A [`Monitor`] observes the replicas during a run, and is cheap when nothing has changed. [`converged`] checks the
 //! replicas after faults have stopped and repair has finished.
 
+mod steps;
+
 use std::collections::BTreeMap;
 
 use cluster::{NodeId, PersistCount};
 
+#[doc(hidden)]
+pub use self::steps::StepMonitor;
 use crate::keyspace::Keyspace;
 use crate::layout::Stage;
 use crate::node::Replica;
@@ -39,6 +43,7 @@ pub struct Violation {
 ///    afterwards, except for a key in `latest`.
 /// 5. After a crash, a replica's version of a key is at least the version that was durable.
 /// 6. A node never reuses an incarnation that was durable, because operation ids and versions may contain it.
+/// 7. A replica of a cell accepts no ballot below its promise. It may fetch such a version from another replica.
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
     values: BTreeMap<(Key, Version), Entry>,
@@ -57,6 +62,8 @@ struct Seen {
     stage: Option<Stage>,
     durable: PersistCount,
     keys: BTreeMap<Key, History>,
+    /// The promised ballot of each cell that has one.
+    promises: BTreeMap<Key, Version>,
 }
 
 /// The observed versions of one key on one node.
@@ -217,8 +224,9 @@ impl Monitor {
 }
 
 impl Seen {
-    /// Records the durable log position, and the incarnation once it is durable and may be in use.
+    /// Records the promises, the durable log position, and the incarnation once it is durable and may be in use.
     fn take_note(&mut self, replica: &Replica) {
+        self.promises = own_promises(replica).collect();
         self.durable = replica.common.durable;
         if replica.common.is_named() {
             self.incarnation = replica.common.incarnation.get();
@@ -254,6 +262,7 @@ impl Seen {
             *history = History::from(held);
         }
         self.seed = replica.common.seed;
+        self.promises.clear();
         self.revision = 0;
         self.hints = 0;
         self.durable = PersistCount::default();
@@ -277,6 +286,14 @@ impl Seen {
             }
             *history = History::from(Held::NEVER);
         }
+        if let Some(promised) = self.promises.get(key).filter(|&&it| held.version < it)
+            && held.version > history.last.version
+            && own_promises(replica).any(|it| it.0 == *key)
+        {
+            let (id, version) = (replica.id(), held.version);
+            let what = format!("{id} has promised {promised:?} for {key}, but accepts {version:?}");
+            return Err(Violation { guarantee: "promises are kept", what });
+        }
         history.last = held;
         history.settle(self.durable);
         history.pending.push((*persisted, held));
@@ -297,6 +314,14 @@ impl Seen {
         let what = format!("{} has lost its entry for {key}", replica.id());
         Err(Violation { guarantee: "versions never go back", what })
     }
+}
+
+/// Returns the promises of `replica`, except for the cells that it has fetched from another replica.
+fn own_promises(replica: &Replica) -> impl Iterator<Item = (Key, Version)> {
+    replica.parts.replica.promises().records().filter_map(|record| match record {
+        Record::Promised { key, ballot } => Some((key, ballot)),
+        _ => None,
+    })
 }
 
 fn check_promises(replica: &Replica) -> Result<(), Violation> {

@@ -132,25 +132,15 @@ impl Mutant {
         Self::CountsCopies,
     ];
 
-    /// The bugs that only this crate's tests detect. They require a specific message order, deleted keys or cells, or
-    /// they only slow the store down.
-    const OWN: [Self; 16] = [
+    /// The bugs that only this crate's tests detect. They require a specific message order or a wrong clock, or they
+    /// only slow the store down.
+    const OWN: [Self; 6] = [
         Self::CountsLostDisks,
-        Self::AcceptsBelowPromise,
-        Self::PromisesBeforeDurable,
-        Self::RepeatsChanges,
-        Self::RewriteForgetsPromises,
-        Self::ComparesKeys,
         Self::CollectsWithoutFences,
-        Self::CollectsCounters,
-        Self::CountsOldLayout,
-        Self::SettlesUnfilled,
         Self::AnswersOldLayout,
+        Self::CountsCopies,
         Self::IgnoresClockDrift,
         Self::NeverAsksSpare,
-        Self::AnswersForwarder,
-        Self::FetchesNoPromises,
-        Self::CountsCopies,
     ];
 
     /// Returns the bugs that the harness must detect, which excludes those that only this crate's tests detect.

@@ -5,6 +5,7 @@
 
 mod configurations;
 mod recovered;
+mod steps;
 mod witnesses;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ pub use self::configurations::{
     LATEST_CONFIGURATION, ONE_CHANGE_AT_A_TIME, OVERLAPPING_MAJORITIES,
 };
 pub use self::recovered::{RECOVERY, recovers, service_recovers};
+#[doc(hidden)]
+pub use self::steps::StepMonitor;
 pub use self::witnesses::{BOUNDED_WITNESSES, WITNESSES_APART};
 use self::witnesses::{agree, agrees_more};
 use crate::{Entry, LogIndex, Raft, StateMachine, Term};

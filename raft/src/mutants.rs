@@ -218,17 +218,11 @@ mutants! {
 }
 
 impl Mutant {
-    /// The planted bugs that only this crate's own tests look for.
+    /// The planted bugs that rarely or never violate a property of figure 3 in a random run. This crate's own tests look
+    /// for each of them.
     ///
-    /// Some of them only cost time, stability or part of the clock drift margin. The others need a situation that the
-    /// failure suite does not create:
-    ///
-    /// - a response that arrives a term late,
-    /// - a leadership transfer or a learner,
-    /// - a session in a snapshot,
-    /// - a snapshot that is damaged in transit or replaces a conflicting log,
-    /// - a lost, renewed or copied disk,
-    /// - witnesses.
+    /// Some only cost time or stability, and others need a rare situation, such as a damaged snapshot or a copied disk. The
+    /// failure suite detects about half of them with stricter rules.
     #[cfg(feature = "mutants")]
     pub const OWN: [Self; 50] = [
         Self::CountsOldAnswers,
@@ -283,7 +277,7 @@ impl Mutant {
         Self::PromotesInPlace,
     ];
 
-    /// Returns the planted bugs that the failure suite must detect, which are all except [`OWN`](Self::OWN).
+    /// Returns all planted bugs except [`OWN`](Self::OWN).
     #[cfg(feature = "mutants")]
     pub fn judged() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(|mutant| !Self::OWN.contains(mutant))

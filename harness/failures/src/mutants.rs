@@ -50,7 +50,9 @@ impl fmt::Display for Planted {
 /// Returns every planted bug, except those that only [drills](crate::drills::planted) reach.
 pub fn all() -> Vec<Planted> {
     let bullies = bully::Mutant::ALL.map(bully);
-    let rafts = raft::Mutant::judged().chain([raft::Mutant::KeepsLeaseAfterTransfer]).map(raft);
+    let is_listed = |it: &raft::Mutant| known::scenario("raft", &format!("{it:?}")).is_some();
+    let rafts = raft::Mutant::judged().chain(raft::Mutant::OWN.into_iter().filter(is_listed));
+    let rafts = rafts.map(raft);
     let locks = dlock::Mutant::ALL.map(dlock);
     let stores = quorum::Mutant::judged().map(quorum);
     let worlds = sim::Mutant::ALL.map(world);
@@ -128,21 +130,26 @@ fn bully(mutant: bully::Mutant) -> Planted {
 }
 
 fn raft(mutant: raft::Mutant) -> Planted {
-    use implementations::raft::{DRIFT_PPM, config, with};
+    use implementations::raft::{DRIFT_PPM, config, with, witnessed_with};
     use raft::Mutant::{
-        BacksOffForEver, ChangesBeforeNoop, ChangesTwiceAtOnce, CheckpointForgetsTail,
-        CheckpointForgetsVote, ForgetsConfiguration, HeartbeatsTwiceAsOften,
-        KeepsLeaseAfterTransfer, KeepsTruncatedConfiguration, LaterCheckpointsForgetTail,
-        LeaseNeverEnds, NoopTwice, StaysJoint,
+        AnyNumberOfWitnesses, BacksOffForEver, ChangesBeforeNoop, ChangesTwiceAtOnce,
+        CheckpointForgetsTail, CheckpointForgetsVote, ForgetsConfiguration, HeartbeatsTwiceAsOften,
+        KeepsTruncatedConfiguration, LaterCheckpointsForgetTail, LeaseNeverEnds, NoopTwice,
+        StaysJoint, WitnessStands, WitnessVotesForAll, WitnessesBeforeDisks, WitnessesFirst,
     };
     let config = match mutant {
+        AnyNumberOfWitnesses | WitnessStands | WitnessVotesForAll | WitnessesBeforeDisks
+        | WitnessesFirst => {
+            let config = config().with_lease(DRIFT_PPM).plant(mutant);
+            return planted("raft", mutant, witnessed_with(config));
+        }
+        _ if raft::Mutant::OWN.contains(&mutant) => config().with_lease(DRIFT_PPM),
         BacksOffForEver
         | ChangesBeforeNoop
         | ChangesTwiceAtOnce
         | CheckpointForgetsTail
         | CheckpointForgetsVote
         | ForgetsConfiguration
-        | KeepsLeaseAfterTransfer
         | KeepsTruncatedConfiguration
         | LaterCheckpointsForgetTail
         | LeaseNeverEnds
@@ -172,14 +179,21 @@ fn dlock(mutant: dlock::Mutant) -> Planted {
 }
 
 fn quorum(mutant: quorum::Mutant) -> Planted {
-    use implementations::quorum::{across, config, latest_with, siblings_with, with};
+    use implementations::quorum::{across, cells_with, config, latest_with, siblings_with, with};
     use quorum::Mutant::{
-        AcceptsSuperseded, ForgetsBeforeDurable, ForgetsOwnSiblings, KeepsNewerSiblings,
-        LocalCountsAll, RewriteForgetsEarlierLives, RewriteForgetsHints,
+        AcceptsBelowPromise, AcceptsSuperseded, AnswersForwarder, FetchesNoPromises,
+        ForgetsBeforeDurable, ForgetsOwnSiblings, KeepsNewerSiblings, LocalCountsAll,
+        PromisesBeforeDurable, RepeatsChanges, RewriteForgetsEarlierLives, RewriteForgetsHints,
+        RewriteForgetsPromises,
     };
     let usual = quorum::Config::default().plant(mutant);
     let implementation = match mutant {
-        LocalCountsAll => across(usual),
+        AnswersForwarder | LocalCountsAll => across(usual),
+        AcceptsBelowPromise
+        | FetchesNoPromises
+        | PromisesBeforeDurable
+        | RepeatsChanges
+        | RewriteForgetsPromises => cells_with(config().plant(mutant)),
         AcceptsSuperseded => latest_with(usual),
         ForgetsOwnSiblings | KeepsNewerSiblings => siblings_with(usual),
         ForgetsBeforeDurable | RewriteForgetsHints | RewriteForgetsEarlierLives => {
@@ -288,10 +302,9 @@ pub enum Detector {
 /// Checks that the scenario listed for `planted` catches it within [`SEEDS`] seeds from each of several starting seeds.
 /// If no scenario is listed, uses the exhaustive search instead.
 pub fn judge(planted: &Planted) -> Verdict {
-    let known = known::SCENARIOS
-        .iter()
-        .find(|(place, name, _)| *place == planted.place && *name == planted.name);
-    let Some((_, _, scenario)) = known else { return search(planted) };
+    let Some(scenario) = known::scenario(planted.place, &planted.name) else {
+        return search(planted);
+    };
     let scenario = Scenario::named(scenario).expect("the known scenarios exist");
     median(planted, &scenario, SEEDS).map_or(Verdict::Missed, Verdict::by_suite)
 }

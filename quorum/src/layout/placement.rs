@@ -61,6 +61,11 @@ impl Placement {
         &self.current
     }
 
+    /// Returns the rings of the current and the next layout.
+    pub(crate) fn rings(&self) -> impl Iterator<Item = &Ring> {
+        std::iter::once(&*self.current).chain(self.change.as_ref().map(|change| &*change.next))
+    }
+
     /// Returns `true` if `node` must fetch `key`, because the node is a replica of the key only in the next layout.
     pub(crate) fn gains(&self, node: NodeId, key: &Key) -> bool {
         let next = self.change.as_ref().map(|change| change.next.replicas(key));

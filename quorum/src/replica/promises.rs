@@ -55,6 +55,13 @@ impl Promises {
         self.by_key.get(key).map_or(Version::ZERO, |promise| promise.ballot)
     }
 
+    /// Returns the ballot promised for `key`, with the log position that makes it durable. The position of an inherited
+    /// promise is zero, because its record may repeat an earlier promise.
+    pub(crate) fn persisted(&self, key: &Key) -> Option<(Version, PersistCount)> {
+        let Promise { ballot, persisted, is_inherited, .. } = *self.by_key.get(key)?;
+        Some((ballot, if is_inherited { PersistCount::default() } else { persisted }))
+    }
+
     /// Records that the replica holds `version` of `key`. Removes a promise that is not higher, because the stored
     /// version implies it.
     pub(super) fn holds(&mut self, key: &Key, version: Version) {

@@ -6,6 +6,7 @@ use ::dlock::invariants::{self, ServiceMonitor};
 use ::dlock::{
     AttemptId, Config, Error, FencingToken, LockInfo, Owner, Reply, Request, Resource, ServiceNode,
 };
+use ::raft::invariants::StepMonitor;
 use cluster::Node;
 
 use crate::checkers::guarantee::{Guarantee, Violation};
@@ -78,7 +79,7 @@ fn owner(owner: u32) -> Owner {
 
 impl Pattern for Locks {
     type Node = ServiceNode;
-    type Monitor = CoverageMonitor<ServiceMonitor, sometimes::Last>;
+    type Monitor = CoverageMonitor<(ServiceMonitor, StepMonitor), sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
@@ -197,17 +198,20 @@ impl Pattern for Locks {
     fn observe(
         coverage: &mut Self::Monitor,
         stepped: Seen<'_, Self::Node>,
-        _all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
+        all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation> {
-        let (id, node, _) = stepped;
+        let (id, node, now) = stepped;
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, stepped, marks);
-        coverage.monitor.observe_node(id, node).map_err(|broken| {
+        let (monitor, steps) = &mut coverage.monitor;
+        monitor.observe_node(id, node).map_err(|broken| {
             let otherwise = match broken.guarantee {
                 "fencing" => Guarantee::FencedMutualExclusion,
                 _ => Guarantee::StateMachineSafety,
             };
             super::violation(broken.guarantee, broken.what, otherwise)
-        })
+        })?;
+        let cores = all.map(|(id, node, now)| (id, node.raft(), now));
+        super::raft::check_step(steps, (id, node.raft(), now), cores)
     }
 }

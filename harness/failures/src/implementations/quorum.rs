@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::quorum::invariants::{self, Monitor};
+use ::quorum::invariants::{self, Monitor, StepMonitor};
 use ::quorum::{
     Config, Context, Datacentre, Entry, Error, Key, Keyspace, LayoutStatus, Level, Repair, Replica,
     Reply, Request, Response, Siblings, Value, Version, Versioning,
@@ -67,12 +67,16 @@ pub fn tagged() -> Implementation {
 
 /// Returns the store whose keys are CAS registers (cells), which are updated by consensus.
 pub fn cells() -> Implementation {
+    cells_with(config()).among_processes::<Store<CELLS>>(config())
+}
+
+/// Like `cells`, with the given configuration.
+pub(crate) fn cells_with(config: Config) -> Implementation {
     Implementation {
         name: "quorum-cells",
         summary: "N=3; each key is a cell, changed by consensus of its replicas",
-        ..of::<CELLS>(config())
+        ..of::<CELLS>(config)
     }
-    .among_processes::<Store<CELLS>>(config())
 }
 
 /// Returns the store with last-write-wins keys, which are ordered by hybrid logical clocks.
@@ -279,7 +283,7 @@ fn number(value: &Value) -> u64 {
 
 impl<const KIND: usize> Pattern for Store<KIND> {
     type Node = Replica;
-    type Monitor = CoverageMonitor<Monitor, sometimes::Last>;
+    type Monitor = CoverageMonitor<(Monitor, StepMonitor), sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
@@ -372,12 +376,14 @@ impl<const KIND: usize> Pattern for Store<KIND> {
     fn observe(
         coverage: &mut Self::Monitor,
         stepped: Seen<'_, Self::Node>,
-        _all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
+        all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation> {
         let (id, replica, _) = stepped;
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, stepped, marks);
-        coverage.monitor.observe(replica).map_err(|broken| {
+        let (monitor, steps) = &mut coverage.monitor;
+        let result = monitor.observe(replica);
+        result.and_then(|()| steps.observe(replica, all.map(|it| it.1))).map_err(|broken| {
             let what = format!("{}: {}", broken.guarantee, broken.what);
             Violation::new(Guarantee::VersionSafety, what)
         })

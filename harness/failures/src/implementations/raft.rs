@@ -6,7 +6,7 @@ pub(crate) mod registers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::raft::invariants::{self, Monitor};
+use ::raft::invariants::{self, Monitor, StepMonitor};
 use ::raft::{
     Change, Config, Entry, Error, LogIndex, Raft, ReadLevel, Reply, Request, Sequence, Service,
     SessionId, StateMachine, Submission,
@@ -79,10 +79,14 @@ pub fn with(config: Config<Registers>) -> Implementation {
 
 /// Returns `raft` with every second node as a witness.
 pub fn witnessed() -> Implementation {
-    let sized = |nodes: usize| {
-        let witnesses = (1..).take(nodes).map(NodeId::new).filter(|&node| is_witness(node));
-        config().with_lease(DRIFT_PPM).with_witnesses(witnesses)
-    };
+    let leasing = || config().with_lease(DRIFT_PPM);
+    witnessed_with(leasing())
+        .among_processes_each::<Registry>(move |nodes| add_witnesses(leasing(), nodes))
+}
+
+/// Like `witnessed`, with the given configuration.
+pub(crate) fn witnessed_with(config: Config<Registers>) -> Implementation {
+    let plain = with(config.clone());
     Implementation {
         name: "raft-witness",
         summary: "two of five voters hold no commands; service may wait for a disk that is down",
@@ -90,10 +94,15 @@ pub fn witnessed() -> Implementation {
         // An entry may exist on only one full replica if the others were down when it was written. The cluster is then
         // unavailable until that replica returns.
         service_needs: |nodes| nodes,
-        start: Arc::new(move |setting| start_with::<Registry>(sized(setting.nodes))(setting)),
-        ..with(config())
+        start: Arc::new(move |setting| {
+            start_with::<Registry>(add_witnesses(config.clone(), setting.nodes))(setting)
+        }),
+        ..plain
     }
-    .among_processes_each::<Registry>(sized)
+}
+
+fn add_witnesses(config: Config<Registers>, nodes: usize) -> Config<Registers> {
+    config.with_witnesses((1..).take(nodes).map(NodeId::new).filter(|&node| is_witness(node)))
 }
 
 fn is_witness(node: NodeId) -> bool {
@@ -169,7 +178,7 @@ struct Registry;
 
 impl Pattern for Registry {
     type Node = Service<Registers>;
-    type Monitor = CoverageMonitor<Monitor<Registers>, sometimes::Last>;
+    type Monitor = CoverageMonitor<(Monitor<Registers>, StepMonitor), sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
@@ -239,10 +248,9 @@ impl Pattern for Registry {
         let stepped @ (id, node, _) = core(stepped);
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, stepped, marks);
-        coverage.monitor.observe_node(id, node).map_err(|broken| {
-            super::violation(broken.guarantee, broken.what, Guarantee::StateMachineSafety)
-        })?;
-        check_leases(stepped, all.map(core))
+        let (monitor, steps) = &mut coverage.monitor;
+        monitor.observe_node(id, node).map_err(violation)?;
+        check_step(steps, stepped, all.map(core))
     }
 }
 
@@ -250,20 +258,23 @@ fn core<S: StateMachine>((id, node, now): Seen<'_, Service<S>>) -> Seen<'_, Raft
     (id, node.raft(), now)
 }
 
-/// Checks that no other node holds a read lease if the given node does.
-fn check_leases<'a, S: StateMachine>(
+fn violation(broken: invariants::Violation) -> Violation {
+    super::violation(broken.guarantee, broken.what, Guarantee::StateMachineSafety)
+}
+
+/// Checks the step of a node against the other nodes. None of them may hold a read lease if that node does.
+pub(super) fn check_step<'a, S: StateMachine>(
+    monitor: &mut StepMonitor,
     (id, node, now): Seen<'_, Raft<S>>,
     all: impl Iterator<Item = Seen<'a, Raft<S>>>,
 ) -> Result<(), Violation> {
-    if !node.holds_lease(now) {
-        return Ok(());
+    let running = Vec::from_iter(all.map(|(_, node, now)| (node, now)));
+    let is_rival = |&&(other, now): &&(&Raft<S>, _)| other.id() != id && other.holds_lease(now);
+    if node.holds_lease(now)
+        && let Some((other, _)) = running.iter().find(is_rival)
+    {
+        let what = format!("{id} and {} both hold a read lease", other.id());
+        return Err(Violation::new(Guarantee::LeaseExclusion, what));
     }
-    let mut others = all.filter(|&(other, node, now)| other != id && node.holds_lease(now));
-    match others.next() {
-        Some((other, ..)) => {
-            let what = format!("{id} and {other} both hold a read lease");
-            Err(Violation::new(Guarantee::LeaseExclusion, what))
-        }
-        None => Ok(()),
-    }
+    monitor.observe(node, &running).map_err(violation)
 }

@@ -2,7 +2,7 @@
 
 /// Entries of location, bug name, and the scenario that catches the bug with the fewest seeds. Bugs that are not listed
 /// are left to the exhaustive search.
-pub(super) const SCENARIOS: &[(&str, &str, &str)] = &[
+const SCENARIOS: &[(&str, &str, &str)] = &[
     ("bully", "CoordinatorFromLowerId", "pause-resume"),
     ("bully", "NoElectionAfterLostAnswer", "swarm"),
     ("bully", "TwoLeadersKeptAfterHealing", "leader-crash"),
@@ -109,6 +109,41 @@ pub(super) const SCENARIOS: &[(&str, &str, &str)] = &[
     ("quorum", "ForwardsFirstOfBatch", "request-batches"),
     ("quorum", "CountsRepliesToEarlierLives", "late-replies"),
     ("quorum", "RebuildNeverFinishes", "wiped-node"),
+    ("raft", "CountsOldAnswers", "late-replies"),
+    ("raft", "OldReadIndex", "late-replies"),
+    ("raft", "ReusesRounds", "swarm"),
+    ("raft", "NeverProbes", "slow-links"),
+    ("raft", "TransfersToALaggard", "slow-handovers"),
+    ("raft", "ProposesDuringTransfer", "slow-handovers"),
+    ("raft", "LeaseIgnoresDrift", "drifting-partition"),
+    ("raft", "ForgetsLeaseAtBoot", "voters-restart"),
+    ("raft", "HintsBreakLeases", "laggard"),
+    ("raft", "ClosesWhereAsked", "every-request"),
+    ("raft", "ForgetsSessions", "laggard"),
+    ("raft", "AcknowledgesSnapshotBeforeDurable", "laggard"),
+    ("raft", "CountsLearners", "membership-timed"),
+    ("raft", "LearnersStand", "every-request"),
+    ("raft", "AddsWithoutCatchUp", "membership-wipe"),
+    ("raft", "RemovedCountsItself", "membership-wipe"),
+    ("raft", "RemovedLeadsOn", "membership-wipe"),
+    ("raft", "CountsAnyDisk", "renew-lost-machine"),
+    ("raft", "KeepsProgressOfAnotherDisk", "membership-wipe"),
+    ("raft", "WitnessStands", "laggard"),
+    ("raft", "AnyNumberOfWitnesses", "every-request"),
+    ("raft", "WitnessVotesForAll", "laggard"),
+    ("raft", "WitnessesFirst", "laggard"),
+    ("raft", "WitnessesBeforeDisks", "slow-links"),
+    ("raft", "ExpiresByOwnLimit", "every-request"),
+    ("quorum", "AcceptsBelowPromise", "slow-links"),
+    ("quorum", "PromisesBeforeDurable", "slow-voters"),
+    ("quorum", "RepeatsChanges", "late-replies"),
+    ("quorum", "RewriteForgetsPromises", "slow-links"),
+    ("quorum", "ComparesKeys", "every-request"),
+    ("quorum", "CollectsCounters", "every-request"),
+    ("quorum", "CountsOldLayout", "membership-change"),
+    ("quorum", "SettlesUnfilled", "membership-timed"),
+    ("quorum", "AnswersForwarder", "membership-wipe"),
+    ("quorum", "FetchesNoPromises", "membership-timed"),
     ("world", "SyncsTooSoon", "slow-voters"),
     ("world", "GatesOpen", "slow-voters"),
     ("world", "LosesLastDurable", "slow-voters"),
@@ -116,3 +151,8 @@ pub(super) const SCENARIOS: &[(&str, &str, &str)] = &[
     ("world", "KeepsTornTails", "torn-write"),
     ("world", "SkipsDamage", "membership-wipe"),
 ];
+
+/// Returns the scenario that is listed for the bug `name` in `place`.
+pub(super) fn scenario(place: &str, name: &str) -> Option<&'static str> {
+    SCENARIOS.iter().find(|it| (it.0, it.1) == (place, name)).map(|it| it.2)
+}

@@ -290,7 +290,8 @@ impl StoreClient {
     /// Checks the response to a compare-and-set on a cell. At most one write that expects a given version may succeed.
     fn check_cas(&mut self, asked: &Asked, response: &Response) -> Result<(), Violation> {
         let Asked { request, known, .. } = asked;
-        let Request::Write { key, condition: Some(Condition::Version(base)), .. } = request else {
+        let Request::Write { key, value, condition: Some(Condition::Version(base)), .. } = request
+        else {
             return broken(format!("{request:?} was never sent"));
         };
         let version = match *response {
@@ -309,6 +310,9 @@ impl StoreClient {
         let is_written = matches!(response, Ok(Reply::Written { .. }));
         if !is_written && version == *base {
             return broken(format!("{request:?} was refused, and {version:?} is the last version"));
+        }
+        if matches!(response, Ok(Reply::Value { value: found, .. }) if found == value) {
+            return broken(format!("{request:?} was refused, but has taken effect"));
         }
         self.cells.insert(key.clone(), version);
         if is_written && let Some(other) = self.followed.insert((key.clone(), *base), version) {

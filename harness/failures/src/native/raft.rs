@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::raft::{
-    Change, Error, LogIndex, ReadLevel, Reply, Request, Sequence, Service, SessionId, Submission,
+    Change, Configuration, Error, LogIndex, ReadLevel, Reply, Request, Sequence, Service,
+    SessionId, Submission,
 };
 use cluster::{Cluster, Digest, Extended, Node, NodeId, Rng};
 
@@ -21,7 +22,7 @@ const VALUE_MIN: u64 = 1 << 40;
 /// The maximum number of pending requests.
 const OPEN_MAX: usize = 8;
 
-/// Writes with and without a session, reads at every level, and changes the set of voters.
+/// Writes with and without a session, reads at every level, and requests every kind of membership change.
 #[derive(Default)]
 pub(crate) struct LogClient {
     number: u64,
@@ -35,7 +36,7 @@ pub(crate) struct LogClient {
     written: BTreeMap<u64, LogIndex>,
     /// The values whose writes were rejected and must never take effect.
     unwritten: BTreeSet<u64>,
-    /// Whether the client has requested a change of voters.
+    /// Whether the client has requested a membership change.
     has_changed: bool,
     phase: Phase,
 }
@@ -70,9 +71,7 @@ enum Asked {
         least: LogIndex,
     },
     Log,
-    Change {
-        voters: BTreeSet<NodeId>,
-    },
+    Change(Change),
     Committed {
         from: LogIndex,
         max: usize,
@@ -141,25 +140,12 @@ impl LogClient {
         }
     }
 
-    /// Chooses a random set of voters, which may add and remove several nodes at once.
-    fn change<S: RegisterMachine>(&mut self, sim: &Sim<S>, rng: &mut Rng) -> (Asked, Request<S>) {
-        let mut voters = sim.members().to_vec();
-        rng.shuffle(&mut voters);
-        voters.truncate(1 + rng.index(voters.len()));
-        self.has_changed = true;
-        change_to(&voters)
-    }
-
     /// Chooses a random request. Used while faults are being injected.
     fn random_request<S: RegisterMachine>(
         &mut self,
         sim: &Sim<S>,
         rng: &mut Rng,
     ) -> Option<(Asked, Request<S>)> {
-        let mut nodes = sim.members().iter().filter_map(|&node| sim.node(node));
-        // A removed witness can rejoin only as a witness, so clusters with witnesses are left unchanged.
-        let may_change =
-            nodes.next().is_some_and(|it| it.raft().configuration().witnesses().is_empty());
         Some(match rng.below(200) {
             0..90 => self.submit()?,
             90..120 => {
@@ -178,13 +164,16 @@ impl LogClient {
                 let to = rng.pick(sim.members()).copied().filter(|_| rng.chance(500_000));
                 (Asked::Transfer { to }, Request::Transfer { to })
             }
-            _ if may_change && !self.changes() => self.change(sim, rng),
+            _ if !self.changes() => {
+                self.has_changed = true;
+                change(random_change(sim, rng)?)
+            }
             _ => return None,
         })
     }
 
     fn changes(&self) -> bool {
-        self.asked.values().any(|asked| matches!(asked, Asked::Change { .. }))
+        self.asked.values().any(|asked| matches!(asked, Asked::Change(_)))
     }
 
     /// Checks the result of a read of the client's register.
@@ -259,9 +248,43 @@ impl LogClient {
     }
 }
 
-fn change_to<S: RegisterMachine>(voters: &[NodeId]) -> (Asked, Request<S>) {
-    let voters: BTreeSet<NodeId> = voters.iter().copied().collect();
-    (Asked::Change { voters: voters.clone() }, Request::Change(Change::Voters(voters)))
+fn change<S: RegisterMachine>(change: Change) -> (Asked, Request<S>) {
+    (Asked::Change(change.clone()), Request::Change(change))
+}
+
+/// Chooses a membership change, which may not fit the current configuration. Returns `None` if no node runs.
+fn random_change<S: RegisterMachine>(sim: &Sim<S>, rng: &mut Rng) -> Option<Change> {
+    let running = sim.members().iter().find_map(|&node| sim.node(node))?;
+    let mut nodes = sim.members().to_vec();
+    rng.shuffle(&mut nodes);
+    let (node, other) = (*nodes.first()?, *nodes.last()?);
+    // A removed witness can rejoin only as a witness, so clusters with witnesses keep their members.
+    let kinds = if running.raft().configuration().witnesses().is_empty() { 14 } else { 5 };
+    Some(match rng.below(kinds) {
+        0..3 => Change::Demote(node),
+        3 => Change::Promote(node),
+        4 => Change::AddVoter(node),
+        5 => Change::AddLearner(node),
+        6 => Change::Remove(node),
+        7 => Change::Replace { old: node, new: other },
+        _ => Change::Voters(nodes[..=rng.index(nodes.len())].iter().copied().collect()),
+    })
+}
+
+/// Returns `true` if `configuration` is a result of `change`.
+fn has_effect(change: &Change, configuration: &Configuration) -> bool {
+    let (voters, learners) = (configuration.voters(), configuration.learners());
+    let is_applied = match change {
+        Change::AddVoter(node) | Change::Promote(node) | Change::Renew(node) => {
+            voters.contains(node)
+        }
+        Change::AddWitness(node) => configuration.witnesses().contains(node),
+        Change::AddLearner(node) | Change::Demote(node) => learners.contains(node),
+        Change::Remove(node) => !configuration.contains(*node),
+        Change::Replace { old, new } => voters.contains(new) && !configuration.contains(*old),
+        Change::Voters(wanted) => voters == wanted,
+    };
+    is_applied && !configuration.is_joint() && voters.is_disjoint(learners)
 }
 
 impl<S: RegisterMachine> NativeClient<Service<S>> for LogClient {
@@ -276,7 +299,7 @@ impl<S: RegisterMachine> NativeClient<Service<S>> for LogClient {
         self.number += 1;
         let (asked, request) = match self.phase {
             Phase::Faults => self.random_request(sim, rng)?,
-            Phase::Voters => change_to(sim.members()),
+            Phase::Voters => change(Change::Voters(sim.members().iter().copied().collect())),
             Phase::Log => (Asked::Log, Request::Read(Query::Log)),
             Phase::Done => return None,
         };
@@ -318,16 +341,14 @@ impl<S: RegisterMachine> NativeClient<Service<S>> for LogClient {
                 self.phase = Phase::Done;
                 self.check_log(&log)
             }
-            (Asked::Change { voters }, Reply::Changed { configuration, .. }) => {
+            (Asked::Change(change), Reply::Changed { configuration, .. }) => {
                 if self.phase == Phase::Voters {
                     self.phase = Phase::Log;
                 }
-                if configuration.voters().iter().eq(&voters) {
+                if has_effect(&change, &configuration) {
                     return Ok(());
                 }
-                let what = format!(
-                    "the requested voters are {voters:?}, but the result is {configuration}"
-                );
+                let what = format!("the result of {change:?} is {configuration}");
                 broken(Guarantee::StateMachineSafety, what)
             }
             (Asked::Committed { from, max }, Reply::Committed(entries)) => {

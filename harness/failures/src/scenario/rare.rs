@@ -46,6 +46,7 @@ pub(super) const LATE_REPLIES: Scenario = nodes(
         }
     },
 )
+.asking_natively()
 .drawing_settings()
 .simulated_for(EVERY_PATTERN);
 

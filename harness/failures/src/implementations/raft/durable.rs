@@ -5,7 +5,7 @@ use std::io::{Cursor, Read};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ::raft::durable::{AppliedState, MachineError, Opening};
-use ::raft::invariants::Monitor;
+use ::raft::invariants::{Monitor, StepMonitor};
 use ::raft::{
     Config, Durable, DurableMachine, Image, LogIndex, Part, Request, Service, Snapshot,
     StateMachine,
@@ -15,7 +15,6 @@ use cluster::{Digest, Node, NodeId};
 use super::{Command, DRIFT_PPM, Query, Registers, Told};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, start_with};
-use crate::implementations::violation;
 use crate::native::{NativeClient, raft::LogClient, watch::WatchClient};
 use crate::operations::{Answer, Op};
 use crate::settings::{self, Draws};
@@ -129,7 +128,7 @@ struct Stored;
 
 impl Pattern for Stored {
     type Node = Service<Machine>;
-    type Monitor = Monitor<Machine>;
+    type Monitor = (Monitor<Machine>, StepMonitor);
 
     fn request(op: Op) -> <Self::Node as Node>::Request {
         super::request(op).into()
@@ -172,17 +171,15 @@ impl Pattern for Stored {
     }
 
     fn observe(
-        monitor: &mut Self::Monitor,
+        (monitor, steps): &mut Self::Monitor,
         (id, node, now): Seen<'_, Self::Node>,
         all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation> {
-        let safety = Guarantee::StateMachineSafety;
-        monitor
-            .observe_node(id, node.raft())
-            .map_err(|it| violation(it.guarantee, it.what, safety))?;
+        monitor.observe_node(id, node.raft()).map_err(super::violation)?;
         if let Some(problem) = node.problem().filter(|it| it.contains("diverged")) {
-            return Err(Violation::new(safety, format!("{id} reports that {problem}")));
+            let what = format!("{id} reports that {problem}");
+            return Err(Violation::new(Guarantee::StateMachineSafety, what));
         }
-        super::check_leases((id, node.raft(), now), all.map(super::core))
+        super::check_step(steps, (id, node.raft(), now), all.map(super::core))
     }
 }
