@@ -95,7 +95,7 @@ impl<N: NetNode> Builder<N> {
         self
     }
 
-    /// Sets the nodes for a start with [`join`](Builder::join) in a directory that has data, and that never joined.
+    /// Sets the nodes for a start with [`join`](Builder::join) in a directory that has data.
     #[cfg(feature = "cli")]
     pub(crate) fn founders(mut self, nodes: impl Iterator<Item = (NodeId, Address)>) -> Self {
         self.setup.founders.extend(nodes);

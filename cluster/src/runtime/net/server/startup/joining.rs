@@ -44,9 +44,8 @@ impl Setup {
         let stored = self.directory.as_deref().map_or(Ok(None), RosterFile::read)?;
         let joins = !self.seeds.is_empty();
         let has_data = self.has_data()?;
-        let has_joined = stored.as_ref().is_some_and(|it| it.has_joined);
-        let given = match has_data && !has_joined {
-            true => &given.clone().merged(&Roster::checked(self.founders.clone())?),
+        let given = match has_data {
+            true => &given.clone().merged(&self.listed_beside_seeds(given, stored.as_ref())?),
             false => given,
         };
         if stored.is_some() || !joins || (has_data && given.nodes().count() > 1) {
@@ -60,6 +59,26 @@ impl Setup {
         let roster =
             cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Returns the entries of the list beside the seeds that count for a node with data.
+    ///
+    /// A node that has joined takes only the addresses of the nodes that it knows, and only from a list that has its own
+    /// address. Any other list may be older than the node.
+    fn listed_beside_seeds(
+        &self,
+        given: &Roster,
+        stored: Option<&RosterFile>,
+    ) -> Result<Roster, StartError> {
+        let Some(known) = stored.filter(|it| it.has_joined).map(RosterFile::roster) else {
+            return Ok(Roster::checked(self.founders.clone())?);
+        };
+        let is_own = |(id, at): &(_, Address)| *id == self.here && given.address(*id) == Some(at);
+        if !self.founders.iter().any(is_own) {
+            return Ok(Roster::default());
+        }
+        let listed = Roster::checked(self.founders.clone())?;
+        Ok(Roster::configured(listed.nodes().filter(|it| known.address(it.0).is_some())))
     }
 
     /// Checks that the directory does not belong to another cluster than the nodes in `roster`.
