@@ -33,7 +33,7 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader resigns before it exits
+    /// Run one node of a cluster until SIGTERM, SIGHUP or Ctrl-C; a leader resigns before it exits
     Run(Box<Run>),
     /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),

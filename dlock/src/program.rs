@@ -50,7 +50,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader transfers its leadership before it exits
+    /// Run one node of a cluster until SIGTERM, SIGHUP or Ctrl-C; a leader transfers its leadership before it exits
     Run(Run),
     /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),

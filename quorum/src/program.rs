@@ -34,7 +34,7 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Run one node of a cluster, until SIGTERM or Ctrl-C
+    /// Run one node of a cluster, until SIGTERM, SIGHUP or Ctrl-C
     Run(Box<run::Run>),
     /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),

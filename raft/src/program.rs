@@ -28,7 +28,7 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader transfers leadership before it exits
+    /// Run one node of a cluster until SIGTERM, SIGHUP or Ctrl-C; a leader transfers leadership before it exits
     Run(Box<run::Run>),
     /// Run a local test cluster in this terminal, with one process per node
     Dev(Dev),

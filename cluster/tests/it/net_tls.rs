@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
+use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -468,5 +469,37 @@ fn unusable_certificate_is_reported_with_its_path_and_cause() {
         fs::write(&own, bytes).unwrap();
         let error = load("ann.key").unwrap_err();
         assert!(error.path == own && error.problem.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn mistakes_in_openssl_commands_are_named_with_their_remedy() {
+    news::listen(NET);
+    let directory = tempfile::tempdir().unwrap();
+    let script = "new='openssl req -noenc -subj /CN=n1.orders -newkey'
+        signed='-x509 -CA ca.pem -CAkey ca.key -addext subjectAltName=DNS:n1.orders'
+        leaf=\"$signed -addext basicConstraints=CA:FALSE\"
+        openssl req -x509 -noenc -subj /CN=ca -newkey ed25519 -keyout ca.key -out ca.pem
+        $new ed25519 $leaf -keyout right.key -out right.pem
+        $new ec -pkeyopt ec_paramgen_curve:P-521 $leaf -keyout curve.key -out curve.pem
+        $new ed25519 $leaf -addext extendedKeyUsage=serverAuth -keyout usage.key -out usage.pem
+        $new ed25519 $signed -addext basicConstraints=CA:TRUE -keyout issuer.key -out issuer.pem";
+    let made = Command::new("sh").args(["-ec", script]).current_dir(&directory).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    let path = |file: String| directory.path().join(file);
+    let load = |name: &str| {
+        let [certificate, key] = ["pem", "key"].map(|suffix| path(format!("{name}.{suffix}")));
+        Tls::from_pem_files(path("ca.pem".to_owned()), certificate, key)
+    };
+    let error = load("curve").unwrap_err();
+    assert!(error.path.ends_with("curve.key") && error.problem.contains("P-256"), "{error}");
+    let (_server, nodes) = single_server(load("right").unwrap());
+    for (name, remedy) in [("usage", "serverAuth,clientAuth"), ("issuer", "CA:FALSE")] {
+        let port = remote(&nodes, load(name).unwrap());
+        assert!(ask(&*port, 1, Ask::Count).is_err());
+        let obstacle = port.obstacle(n(1)).unwrap();
+        assert!(obstacle.contains(remedy), "{obstacle}");
+        let _node = single_server(load(name).unwrap());
+        assert!(news::told(&[&format!("{name}.pem"), remedy]).is_some(), "{name}");
     }
 }

@@ -73,8 +73,8 @@ fn layouts_of_majority(cluster: &ClusterArgs, except: NodeId) -> anyhow::Result<
         return Ok(layouts);
     }
     let error = errors.pop().with_context(|| format!("{except} is the last node"))?;
-    Err(error).context(
-        "no majority of the nodes reports the layout (start the stopped nodes; a lost node or spare can start empty, with \
-         all nodes listed)",
-    )
+    Err(error).context(format!(
+        "no majority of the nodes other than {except} reports the layout (start the stopped nodes; a lost node or spare \
+         can start empty, with all nodes listed)"
+    ))
 }

@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use super::{Failure, RedisSecurity};
+use crate::InvalidConfig;
 use crate::net::node_list::clean;
 
 /// The maximum size of a password, in bytes. It must fit into the request of an unauthenticated client.
@@ -22,7 +23,10 @@ pub(super) fn load(file: Option<&Path>) -> Result<Option<String>, Failure> {
         (None, Some(value)) => (variable.to_owned(), read(value.as_encoded_bytes())),
         (None, None) => return Ok(None),
     };
-    password.map(Some).map_err(Failure::system(format!("read the password in {source}")))
+    let invalid = |error| {
+        InvalidConfig::new("password", format!("unusable ({error})"), format!("one in {source}"))
+    };
+    Ok(Some(password.map_err(invalid)?))
 }
 
 fn read(source: impl Read) -> io::Result<String> {

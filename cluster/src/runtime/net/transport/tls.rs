@@ -3,6 +3,7 @@
 mod any_name;
 mod credentials;
 mod pem;
+mod remedy;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -13,9 +14,7 @@ use platform::net::Stream;
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
-use rustls::{
-    AlertDescription, ClientConnection, Connection, Error, InvalidMessage, ServerConnection,
-};
+use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
 use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
@@ -238,14 +237,5 @@ fn refusal(error: Error) -> Refused {
         // Any other error means that the remote side does not use TLS, or uses an incompatible version.
         _ => Reason::Foreign,
     };
-    let hint = match error {
-        Error::AlertReceived(AlertDescription::DecryptError | AlertDescription::UnknownCA) => {
-            " (use a certificate that the other side's authority has signed)"
-        }
-        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            " (the other side does not use TLS)"
-        }
-        _ => "",
-    };
-    Refused::new(reason, format!("{error}{hint}"))
+    Refused::new(reason, remedy::explain(&error))
 }

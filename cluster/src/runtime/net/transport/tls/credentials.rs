@@ -13,7 +13,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig};
 
-use super::{TlsError, pem};
+use super::{TlsError, pem, remedy};
 use crate::runtime::lock;
 use crate::runtime::net::logging;
 use crate::runtime::store::remedy_for;
@@ -157,6 +157,9 @@ impl Credentials {
             Err(Error::InvalidCertificate(NotValidYetContext { .. })) => {
                 Err("it is not valid yet".to_owned())
             }
+            Err(error) if self.is_mutual && remedy::of(&error).is_some() => {
+                Err(remedy::explain(&error))
+            }
             // Only the clients know the authority of any other certificate.
             Err(error) if self.is_mutual => Err(format!(
                 "the authority does not accept it: {error}; check {}",
@@ -227,6 +230,10 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     let key = pem::key(&contents[2]).map_err(|error| problem(key_file, error))?;
     let roots = Arc::new(roots);
     let provider = Arc::new(provider());
+    provider.key_provider.load_private_key(key.clone_key()).map_err(|_| {
+        let supported = "Ed25519, ECDSA with P-256 or P-384, or RSA with 2048 to 4096 bits";
+        problem(key_file, format_args!("the key is not supported, expected {supported}"))
+    })?;
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
             .build()
@@ -239,7 +246,7 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
             let key_file = key_file.display();
             problem(own, format_args!("its first certificate does not match the key in {key_file}"))
         }
-        error => problem(own, error),
+        error => problem(own, remedy::explain(&error)),
     };
     let mut accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
