@@ -107,6 +107,7 @@ fn tests(site: &Site) -> Vec<Test> {
         (3 * is_dlock, ("a lock misbehaves", locks::check)),
         (is_quorum, ("the store miscounts", store::check)),
         (is_quorum, ("a request outlasts its timeout", store::check_timeouts)),
+        (is_quorum, ("a wrong clock is handled wrongly", store::check_clock)),
         (is_quorum, ("a node serves with its own settings", settings::check_straggler)),
         (is_quorum, ("concurrent writes misbehave", contention::check)),
         (3 * has_tables, ("lost storage is handled wrongly", tables::check)),

@@ -10,6 +10,7 @@ mod effects;
 mod history;
 mod list;
 mod mismatch;
+mod poison;
 mod restore;
 mod servers;
 mod serving;
@@ -71,6 +72,9 @@ fn supervise(world: &World, history: &Arc<History>, mut rng: Rng) -> Result<(), 
         supervisor.complete(
             &supervisor.spawn("the application with a changed state", divergence::main),
         )?;
+    }
+    if settings.kind == Kind::DurableMachine {
+        supervisor.complete(&supervisor.spawn("a faulty machine", poison::main))?;
     }
     Ok(())
 }

@@ -21,7 +21,6 @@ mod floods;
 mod health;
 mod ledger;
 pub mod lock_client;
-pub mod log;
 mod operator;
 mod plan;
 mod procedures;
@@ -37,6 +36,7 @@ mod socket;
 mod tables;
 mod telemetry;
 mod typing;
+pub mod write_ahead;
 
 pub use failure::Failure;
 pub use plan::Plan;

@@ -22,7 +22,7 @@ const BLOCK: u64 = 250;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask operators")]
 struct Args {
-    /// Run only this program, the application that embeds `raft`, the retries of calls, the log or the lock client; can be repeated
+    /// Run only this program, the application that embeds `raft`, the retries of calls, the write-ahead log or the lock client; can be repeated
     #[arg(long, short)]
     program: Vec<Subject>,
     /// The number of seeds per program
@@ -43,10 +43,10 @@ struct Args {
     /// Print each failure on one line, without shrinking it
     #[arg(long, conflicts_with = "seed")]
     brief: bool,
-    /// Plant this bug in the servers, the log or the lock client, such as `FoundsUnasked`
+    /// Plant this bug in the servers, the write-ahead log or the lock client, such as `FoundsUnasked`
     #[arg(long, value_parser = bug)]
     plant: Option<Bug>,
-    /// Also plant each bug of the log and the lock client, and fail unless a seed catches it
+    /// Also plant each bug of the write-ahead log and the lock client, and fail unless a seed catches it
     #[arg(long, conflicts_with_all = ["seed", "plant"])]
     catch: bool,
 }
@@ -54,7 +54,7 @@ struct Args {
 #[derive(Clone, Copy)]
 enum Bug {
     Server(cluster::net::Bug),
-    Log(wal::Mutant),
+    Wal(wal::Mutant),
     LockClient(dlock::client::Bug),
 }
 
@@ -62,14 +62,14 @@ impl Bug {
     fn all() -> impl Iterator<Item = Self> {
         let of_servers = cluster::net::Bug::ALL.iter().copied().map(Self::Server);
         let of_clients = dlock::client::Bug::ALL.iter().copied().map(Self::LockClient);
-        of_servers.chain(wal::Mutant::ALL.map(Self::Log)).chain(of_clients)
+        of_servers.chain(wal::Mutant::ALL.map(Self::Wal)).chain(of_clients)
     }
 
     /// Returns the only subject that has this bug. A bug of the servers has several.
     fn subject(self) -> Option<Subject> {
         match self {
             Self::Server(_) => None,
-            Self::Log(_) => Some(Subject::Wal),
+            Self::Wal(_) => Some(Subject::Wal),
             Self::LockClient(_) => Some(Subject::LockClient),
         }
     }
@@ -84,7 +84,7 @@ impl fmt::Debug for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(bug) => bug.fmt(f),
-            Self::Log(bug) => bug.fmt(f),
+            Self::Wal(bug) => bug.fmt(f),
             Self::LockClient(bug) => bug.fmt(f),
         }
     }
@@ -134,8 +134,8 @@ impl Args {
             (Some(plan), ..) => operators::run(&plan),
             (None, Subject::Embedded, _) => operators::embedded::run(seed, self.server_bug()),
             (None, Subject::Calls, _) => operators::calls::run(seed),
-            (None, _, Some(Bug::Log(bug))) => operators::log::run(seed, Some(bug)),
-            (None, Subject::Wal, _) => operators::log::run(seed, None),
+            (None, _, Some(Bug::Wal(bug))) => operators::write_ahead::run(seed, Some(bug)),
+            (None, Subject::Wal, _) => operators::write_ahead::run(seed, None),
             (None, _, Some(Bug::LockClient(bug))) => operators::lock_client::run(seed, Some(bug)),
             (None, ..) => operators::lock_client::run(seed, None),
         }
@@ -202,7 +202,7 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(has_failed)))
 }
 
-/// Searches for each planted bug of the log and the lock client, if they are selected. Returns `true` if one escapes.
+/// Searches for each planted bug of the write-ahead log and the lock client, if they are selected. Returns `true` if one escapes.
 fn misses_planted_bugs(args: &Args) -> anyhow::Result<bool> {
     for bug in Bug::all() {
         let Some(subject) = bug.subject().filter(|&it| args.selects(it)) else { continue };

@@ -105,7 +105,11 @@ fn check_command(tester: &mut Tester, timeout: Duration) -> Outcome {
         Program::Dlock => &["locks", "backup /late"],
         Program::Quorum => &["get late", "keys", "usage", "layout", "backup /late"],
     };
-    let name = tester.rng.pick(&[own, &["status"]].concat()).copied().context("no command")?;
+    let name = tester
+        .rng
+        .pick(&[own, &["status", "members move 1=db-99:7001", "members forget 99"]].concat())
+        .copied()
+        .context("no command")?;
     let command = format!("{name} --timeout {}ms", timeout.as_millis());
     let start = tester.site.world.elapsed();
     let (ended, elapsed) = (tester.site.run(0, &command), tester.site.world.elapsed() - start);

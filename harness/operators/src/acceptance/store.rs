@@ -1,4 +1,6 @@
-//! Checks the accounting, the repair and the consistency levels of `quorum`.
+//! Checks the accounting, the repair, the consistency levels and the clocks of `quorum`.
+
+use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::NodeId;
@@ -197,4 +199,34 @@ pub(super) fn check_timeouts(tester: &mut Tester) -> Outcome {
     })?;
     others.iter().for_each(|it| it.set_frozen(false));
     tester.start(&[])
+}
+
+/// Sets the clock of one node back. That node must refuse to timestamp writes, while its peers serve them.
+pub(super) fn check_clock(tester: &mut Tester) -> Outcome {
+    let (site, (id, host)) = (tester.site.clone(), tester.any_member());
+    let counters = |tester: &Tester| {
+        ["cluster_clock_refusals", "cluster_unavailable"].map(|it| tester.total(it))
+    };
+    let (before, key) = (counters(tester), Key::latest(format!("clock-{:x}", tester.rng.next())));
+    let lag = tester.rng.span(SECOND..=20 * SECOND);
+    site.set_clock_lag(host, lag);
+    let result = tester.apply(move |site, _| {
+        let store = store(site)?;
+        let write = |id, value| {
+            let request = Request::put(key.clone(), value).at(Level::Quorum);
+            store.ask_node(NodeId::new(id), request).wait()
+        };
+        let refused = write(id, "refused");
+        let is_refused = matches!(refused, Err(StoreError::Refused(it)) if it.is_clock_drift());
+        ensure!(is_refused, "a node with a wrong clock returns {refused:?}");
+        same("a refused write", store.get_at(key.clone(), Level::All).wait()?.value, None)?;
+        let other = site.members().into_keys().find(|&it| it != id).unwrap_or(id);
+        write(other, "served")?;
+        same("a write", store.get(key.clone()).wait()?.value, Some("served".into()))
+    });
+    site.set_clock_lag(host, Duration::ZERO);
+    // The peers trust their readings of the wrong clock for ten seconds.
+    sleep(11 * SECOND);
+    result?;
+    same("the counts of refusals", counters(tester), before.map(|it| it + 1))
 }

@@ -25,13 +25,14 @@ pub(super) fn check<S: AnyList, N: Node>(
     let (slow, healthy) = (SECOND / 5, DiskFault::default());
     let apart = Fault::Partition { groups: members.iter().map(|&it| vec![it]).collect() };
     let lossy = Fault::Links(LinkFault { loss_ppm: 1_000_000, ..LinkFault::default() });
-    let kind = rng.below(if members.len() > 1 { 6 } else { 3 });
+    let kind = rng.below(if members.len() > 1 { 7 } else { 4 });
     let (faults, repairs) = match kind {
         0 => (disks(DiskFault { slow, ..healthy }), disks(healthy)),
         1 => (disks(DiskFault { stalled: true, ..healthy }), disks(healthy)),
         2 => (each(&|node| Fault::Pause { node }), each(&|node| Fault::Resume { node })),
-        3 => (vec![apart], vec![Fault::Heal]),
-        4 => (vec![Fault::Cut { from: members.clone(), to: members.clone() }], vec![Fault::Heal]),
+        3 => (disks(DiskFault { full: true, ..healthy }), disks(healthy)),
+        4 => (vec![apart], vec![Fault::Heal]),
+        5 => (vec![Fault::Cut { from: members.clone(), to: members.clone() }], vec![Fault::Heal]),
         _ => (vec![lossy], vec![Fault::Links(LinkFault::default())]),
     };
     // Journals support no disk faults.
@@ -46,10 +47,13 @@ pub(super) fn check<S: AnyList, N: Node>(
         &handle.with_timeout(if kind == 0 { 5 * SECOND } else { SECOND }),
     );
     let elapsed = platform::since(start);
+    let refused = Vec::from_iter(members.iter().filter(|&&it| cluster.refusal(it).is_some()));
     ensure!(
-        written.is_ok() == (kind == 0) && elapsed >= slow,
+        written.is_ok() == (kind == 0) && (elapsed >= slow || kind == 3),
         "a write returns {written:?} after {elapsed:?}"
     );
+    ensure!(refused.is_empty() == (kind != 3), "{refused:?} have stopped for their disks");
     repairs.iter().try_for_each(|repair| cluster.inject(repair))?;
+    members.iter().try_for_each(|&node| cluster.restart(node))?;
     clients::write(history, 0, handle).context("after the repair").map(drop)
 }

@@ -13,6 +13,9 @@ use raft::durable::{AppliedState, MachineError};
 use raft::{DurableMachine, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
 
+/// The command that a [faulty](StoredList::with_fault) list cannot apply.
+pub(super) const POISON: u64 = 13;
+
 /// A machine whose command appends a number and returns its position, and whose query returns all numbers.
 pub(super) trait AnyList:
     StateMachine<Command = u64, Output = usize, Query = (), Answer = Vec<u64>>
@@ -48,6 +51,7 @@ pub(super) struct StoredList {
     applied: Option<AppliedState>,
     /// Set if the list uses stamps, concurrent queries and audits, as SQLite does.
     published: Option<Arc<Published>>,
+    is_faulty: bool,
 }
 
 /// The state that queries on other threads see, with its index.
@@ -66,9 +70,15 @@ impl StoredList {
                 (list, Some(AppliedState::new(index, metadata)))
             }
         };
-        let opened = Self { directory, list, applied, published: uses_stamps.then(Arc::default) };
+        let published = uses_stamps.then(Arc::default);
+        let opened = Self { directory, list, applied, published, is_faulty: false };
         opened.publish(opened.applied.as_ref().map_or(LogIndex::ZERO, |it| it.index));
         Ok(opened)
+    }
+
+    /// Sets whether a batch with [`POISON`] fails.
+    pub(super) fn with_fault(self, is_faulty: bool) -> Self {
+        Self { is_faulty, ..self }
     }
 
     /// Changes the first number in the file in `directory`. Returns `false` if there is none.
@@ -101,6 +111,9 @@ impl DurableMachine for StoredList {
     }
 
     fn apply(&mut self, batch: &[(LogIndex, &u64)]) -> Result<Vec<usize>, MachineError> {
+        if self.is_faulty && batch.iter().any(|it| *it.1 == POISON) {
+            return Err("the batch is poisoned".into());
+        }
         Ok(batch.iter().map(|&(index, number)| self.list.apply(index, number)).collect())
     }
 
@@ -165,8 +178,8 @@ impl StampedMachine<u64, usize, (), Vec<u64>> for StoredList {
         // As in SQLite, the hash is a sum over the rows. A restore recognizes an empty machine by the hash 0.
         let hash =
             self.list.0.iter().enumerate().map(|row| Digest::of(&row)).fold(0, u64::wrapping_add);
-        Ok(Box::new(move |_| {
-            work();
+        Ok(Box::new(move |deadline| {
+            work(deadline);
             Ok(hashes.then_some(hash))
         }))
     }
@@ -181,9 +194,9 @@ impl Readers<(), Vec<u64>> for Published {
         &self,
         (): &(),
         index: Option<&mut LogIndex>,
-        _: &Deadline,
+        deadline: &Deadline,
     ) -> Result<Vec<u64>, MachineError> {
-        work();
+        work(deadline);
         let (last, list) = lock(&self.0).clone();
         index.into_iter().for_each(|index| *index = last.max(*index));
         Ok(list)
@@ -196,7 +209,13 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Takes between 10 µs and 80 ms.
-fn work() {
-    platform::thread::sleep(Duration::from_micros(10 << (platform::random() % 14)));
+/// Takes between 10 µs and 80 ms. Like a query in SQLite, it polls its deadline.
+fn work(deadline: &Deadline) {
+    let span = Duration::from_micros(10 << (platform::random() % 14));
+    let (start, end) = (platform::now(), deadline.after(Some(span)));
+    while !end.has_passed() {
+        platform::thread::sleep(span / 2);
+    }
+    let is_stopped = deadline.after(None).has_passed();
+    assert!(is_stopped || platform::since(start) >= span, "a deadline passes early");
 }

@@ -9,7 +9,7 @@ use crate::faults::short_or_long;
 use crate::operator::{EARLIER_CLUSTER, Operator, Stalled};
 use crate::plan::{Mistake, Rarity};
 use crate::program::Program;
-use crate::site::{DATA, SECOND};
+use crate::site::{DATA, HostId, Id, SECOND, Site};
 
 const BACKUP: &str = "/maps.backup";
 
@@ -47,12 +47,17 @@ pub(crate) fn found_and_add(operator: &mut Operator) -> Result<(), Stalled> {
     change_layout(operator)
 }
 
-/// Starts the nodes of a restored cluster with `--join` too, as `docs/kubernetes.yaml` does.
+/// Returns the arguments of `run` that list all members, and have `--join` too, as in `docs/kubernetes.yaml`.
+fn seeded_line(site: &Site, id: Id, host: HostId) -> String {
+    let seeds = format!("--join {} --advertise {}", site.contacts(0), site.address(host));
+    format!("{} {seeds}", site.listing_line(id))
+}
+
+/// Starts the nodes of a restored cluster with `--join` too.
 fn start_with_seeds(operator: &mut Operator) -> Result<(), Stalled> {
     let site = operator.site.clone();
     for (id, host) in site.members() {
-        let seeds = format!("--join {} --advertise {}", site.contacts(0), site.address(host));
-        operator.start(host, &format!("{} {seeds}", site.listing_line(id)));
+        operator.start(host, &seeded_line(&site, id, host));
     }
     site.members().into_values().try_for_each(|host| operator.await_ready(host))
 }
@@ -76,7 +81,14 @@ pub(super) fn readdress_all(operator: &mut Operator, clients: &mut Clients) -> R
             site.host(host, |it| it.port = if returns { it.port - 1 } else { it.port + 1 });
         }
     }
-    site.members().into_iter().for_each(|(id, host)| operator.start(host, &site.listing_line(id)));
+    let keeps_seeds = site.program != Program::Bully && operator.coin();
+    let mut members = Vec::from_iter(site.members());
+    operator.rng.shuffle(&mut members);
+    for (id, host) in members {
+        let line = if keeps_seeds { seeded_line(&site, id, host) } else { site.listing_line(id) };
+        operator.start(host, &line);
+        sleep(short_or_long(&mut operator.rng));
+    }
     clients.start();
     site.members().into_values().try_for_each(|host| operator.await_ready(host))
 }

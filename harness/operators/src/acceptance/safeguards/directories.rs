@@ -1,11 +1,12 @@
 //! "An old copy of a directory" and "A directory of another cluster"
 
 use anyhow::ensure;
+use machines::Tree;
 use platform::thread::sleep;
 
 use super::{AGE, Outcome, Tester};
 use crate::program::Program;
-use crate::site::SECOND;
+use crate::site::{DATA, SECOND};
 
 /// Gives a member the directory of an earlier cluster. It must neither serve nor join, even while a member is absent.
 pub(super) fn check_foreign(tester: &mut Tester) -> Outcome {
@@ -30,9 +31,14 @@ pub(super) fn check_foreign(tester: &mut Tester) -> Outcome {
     ensure!(hangs || elapsed < SECOND, "the refusal takes {elapsed:?}");
     absent.iter().for_each(|it| it.set_frozen(false));
     tester.start_listed(&others[..1]);
-    if tester.rng.below(2) == 0 {
+    if tester.rng.below(3) > 0 {
         site.note("# the earlier cluster ran a release without lineages");
         tester.delete(host, "origin");
+        if tester.rng.below(2) == 0 {
+            site.note("# before that, this release had started the node without its peers");
+            let undecided = Tree::File(b"undecided\n".to_vec());
+            site.machine(host).put(&format!("{DATA}/origin"), Some(&undecided));
+        }
     }
     // The nodes of `bully` first compare their lists.
     if site.program != Program::Bully {

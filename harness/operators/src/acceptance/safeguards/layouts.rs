@@ -7,7 +7,7 @@ use super::{AGE, Outcome, Tester};
 use crate::acceptance::{row, same};
 use crate::clients;
 
-/// Moves data to a node that has died. The change must wait for that node, and an abort must do without it.
+/// Moves data to a node that has died. The change must wait for that node, also if it is repeated, and an abort must do without it.
 pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
     let (site, members) = (tester.site.clone(), tester.found(3)?);
     let shares = |table: &str| {
@@ -24,11 +24,17 @@ pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
     tester
         .eventually(|| tester.expect("layout", 0, &["will hold"]))
         .with_context(|| change.output())?;
+    let repeated = site.begin(0, &format!("layout {}", site.member_ids()));
+    tester.expect(&format!("layout {}=150", site.member_ids()), 1, &["in progress"])?;
     let forget = format!("members forget {id} --timeout 2s");
     ensure!(!site.run(0, &forget).is_success(), "a node of the next layout is forgotten");
-    ensure!(change.exit().is_none(), "the change ends without n{id}: {}", change.output());
+    for change in [&change, &repeated] {
+        ensure!(change.exit().is_none(), "the change ends without n{id}: {}", change.output());
+    }
     same("the layout after the abort", shares(&tester.expect("layout --abort", 0, &[])?)?, before)?;
-    ensure!(!site.finish(&change).is_success(), "an aborted change reports success");
+    for change in [&change, &repeated] {
+        ensure!(!site.finish(change).is_success(), "an aborted change reports success");
+    }
     tester.eventually(|| tester.expect(&forget, 0, &[]))?;
     site.state().members.remove(&id);
     clients::probe(&site).map_err(anyhow::Error::msg)

@@ -124,3 +124,17 @@ pub(super) fn check_missed_join(tester: &mut Tester) -> Outcome {
     same("the peers", site.metric(absent.1, "cluster_net_peers"), Some(1))?;
     tester.expect_log(absent.1, start, &format!("{id}={}", site.address(host)), 1)
 }
+
+/// Moves all nodes at once, after most of them have joined. The new addresses must count beside `--join`.
+pub(super) fn check_move_of_all(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    members[1..].iter().try_for_each(|&member| tester.replace(member))?;
+    tester.stop_all(&members);
+    members.iter().for_each(|it| site.host(it.1, |it| it.port += 1));
+    for &(id, host) in members.iter().rev() {
+        site.start(host, &format!("{} --join {}", site.listing_line(id), site.contacts(0)));
+        sleep(AGE);
+    }
+    members.iter().try_for_each(|it| expect_right_roster(tester, it.1))?;
+    tester.await_health()
+}

@@ -1,12 +1,13 @@
 //! "A lost majority"
 
 use anyhow::ensure;
-use machines::Exit;
+use machines::{Exit, Tree};
 use platform::thread::sleep;
 
 use super::{AGE, Outcome, REFUSAL_TIMEOUT, Tester};
+use crate::acceptance::same;
 use crate::clients::Connection;
-use crate::site::{HostId, Id, SECOND};
+use crate::site::{DATA, HostId, Id, SECOND};
 
 /// Recovers the cluster on `survivor`, and declares all nodes except `kept` lost.
 fn recover(tester: &Tester, (id, host): (Id, HostId), kept: &[(Id, HostId)]) -> Outcome {
@@ -94,4 +95,38 @@ pub(super) fn check_old_copy(tester: &mut Tester) -> Outcome {
     recover(tester, survivor, &[survivor])?;
     tester.start_listed(&[survivor]);
     tester.await_ready(host)
+}
+
+/// Gives the id of a lost node to a new machine, which is killed just after it has stored the lineage. It must not take
+/// the recovery for its own loss.
+pub(super) fn check_reused_id(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let (survivor, (id, _)) = (members[0], members[1]);
+    tester.stop_all(&members);
+    recover(tester, survivor, &[survivor])?;
+    tester.start_listed(&[survivor]);
+    tester.await_ready(survivor.1)?;
+    let host = site.new_host();
+    site.state().members = [survivor, (id, host)].into();
+    let listed = site.run(0, &format!("members add {id}={} --timeout 1s", site.address(host)));
+    ensure!(listed.output.contains("stays listed"), "`members add` prints {:?}", listed.output);
+    // With `--join`, the node would fetch the roster first.
+    let line = site.listing_line(id);
+    let lacks_lineage = || match site.machine(host).copy(&format!("{DATA}/origin")) {
+        Some(Tree::File(text)) => text.starts_with(b"undecided"),
+        _ => true,
+    };
+    for writes in (0..1000).take_while(|_| lacks_lineage()) {
+        site.empty(host);
+        let node = site.start_once(host, &line);
+        node.kill_after_writes(Some(writes));
+        node.wait(AGE);
+        node.kill();
+        let ended = site.finish_node(&node);
+        ensure!(ended.exit == Exit::Killed, "the new node exits: {}", ended.output);
+    }
+    site.start(host, &line);
+    sleep(AGE);
+    same("the refusal", site.host(host, |it| it.refusal.clone()), None)?;
+    same("the new node's peers", site.metric(host, "cluster_net_peers"), Some(1))
 }
