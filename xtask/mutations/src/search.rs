@@ -9,10 +9,14 @@ use std::time::Duration;
 use anyhow::Context;
 use launcher::say;
 
-use crate::checks::Check;
+use crate::checks::{Check, Outcome};
 
 /// The number of runs in which a real-time check must fail before the failure counts.
 const ATTEMPTS: usize = 3;
+/// The number of checks that a mutation must survive before it is active in the first run of each further check.
+const VETERAN_MIN: usize = 12;
+/// The time after which that first run is repeated without mutations.
+const FIRST_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(crate) enum Verdict {
@@ -22,7 +26,7 @@ pub(crate) enum Verdict {
     Unreached,
 }
 
-/// A check that passes without mutations.
+/// A check that has passed.
 pub(crate) struct Baseline {
     check: Check,
     /// The time after which a mutation counts as a hang.
@@ -44,7 +48,7 @@ struct Search {
     progress: Mutex<BTreeMap<usize, Progress>>,
 }
 
-/// Runs `checks` without mutations, and then with the mutations that they reach. Returns the verdicts for those.
+/// Runs `checks`, and then repeats them with the mutations that they reach. Returns the verdicts for those.
 pub(crate) fn switched(
     checks: &[Check],
 ) -> anyhow::Result<(Vec<Baseline>, BTreeMap<usize, Verdict>)> {
@@ -92,13 +96,31 @@ impl Search {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn try_check(&self, check: &Check) -> anyhow::Result<Option<Baseline>> {
+    /// Runs `check` to learn which mutations it reaches. Returns `None` if it fails without a mutation.
+    ///
+    /// Most checks catch none of the mutations that have survived many others. These are therefore active at first, which
+    /// saves a run. If the check passes, they are left out of the reached mutations.
+    fn run_first(&self, check: &Check) -> anyhow::Result<Option<Outcome>> {
+        let is_veteran =
+            |it: &Progress| it.caught_by.is_none() && it.lane == 0 && it.survived >= VETERAN_MIN;
+        let veterans =
+            Vec::from_iter(self.progress().iter().filter(|it| is_veteran(it.1)).map(|it| *it.0));
+        if !veterans.is_empty() {
+            let mut outcome = check.run(&veterans, FIRST_RUN_TIMEOUT)?;
+            if outcome.has_passed {
+                outcome.reached.retain(|id| !veterans.contains(id));
+                return Ok(Some(outcome));
+            }
+        }
         let mut attempts = (0..ATTEMPTS).map(|_| check.run(&[], Duration::MAX));
-        let Some(outcome) = attempts.find(|it| !it.as_ref().is_ok_and(|it| !it.has_passed)) else {
+        attempts.find(|it| !it.as_ref().is_ok_and(|it| !it.has_passed)).transpose()
+    }
+
+    fn try_check(&self, check: &Check) -> anyhow::Result<Option<Baseline>> {
+        let Some(outcome) = self.run_first(check)? else {
             say!("skipped, because it fails without a mutation: {check}")?;
             return Ok(None);
         };
-        let outcome = outcome?;
         let timeout = 5 * outcome.elapsed + Duration::from_secs(10);
         let baseline = Baseline { check: check.clone(), timeout };
         let mut open = Vec::from_iter(outcome.reached.iter().filter_map(|&id| {
@@ -124,6 +146,10 @@ impl Search {
             return Ok(false);
         }
         if let [id] = group[..] {
+            if baseline.fails(&[])? {
+                say!("skipped, because it fails without a mutation: {}", baseline.check)?;
+                return Ok(true);
+            }
             self.progress().entry(id).or_default().caught_by = Some(baseline.check.clone());
             say!("mutation {id} fails `{}`", baseline.check)?;
             return Ok(true);
