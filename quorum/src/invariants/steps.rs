@@ -76,7 +76,10 @@ fn check_confirmed(
     let covers = |(held, persisted)| {
         held > version || held == version && persisted <= replica.common.durable
     };
-    let may_be_dropped = !replica.common.keeps(key)
+    // A replica that is ahead may have dropped the key, but then no longer serves this coordinator.
+    let may_be_dropped = replica.layouts().current.number()
+        > coordinator.layouts().current.number()
+        || !replica.common.keeps(key)
         || version.counter() <= replica.parts.replica.collected().counter;
     if may_be_dropped || stored.into_iter().chain(promised).any(covers) {
         return Ok(());
