@@ -316,7 +316,7 @@ fn problem(path: &Path, problem: impl ToString) -> TlsError {
 
 #[cfg(test)]
 mod tests {
-    use rustls::{ClientConnection, ServerConnection};
+    use rustls::{ClientConnection, Connection, ServerConnection};
     use testkit::Authority;
 
     use super::*;
@@ -328,13 +328,24 @@ mod tests {
         let paths = ["ca.pem", "n1.pem", "n1.key"].map(|file| authority.path(file));
         let (loaded, _) = Credentials::open(paths).unwrap().refresh();
         let name = "n1.maps".try_into().unwrap();
-        let mut client = ClientConnection::new(loaded.connecting, name).unwrap();
-        let mut server = ServerConnection::new(loaded.accepting).unwrap();
-        let mut hello = Vec::new();
-        client.write_tls(&mut hello).unwrap();
-        server.read_tls(&mut &hello[..]).unwrap();
-        server.process_new_packets().unwrap();
-        let group = server.negotiated_key_exchange_group().map(|it| it.name());
+        let mut client = Connection::from(ClientConnection::new(loaded.connecting, name).unwrap());
+        let mut server = Connection::from(ServerConnection::new(loaded.accepting).unwrap());
+        for _ in 0..2 {
+            transfer(&mut client, &mut server);
+            transfer(&mut server, &mut client);
+        }
+        assert!(!client.is_handshaking() && !server.is_handshaking());
+        let group = client.negotiated_key_exchange_group().map(|it| it.name());
         assert_eq!(group, Some(NamedGroup::X25519));
+    }
+
+    fn transfer(from: &mut Connection, to: &mut Connection) {
+        let mut bytes = Vec::new();
+        while from.write_tls(&mut bytes).unwrap() > 0 {}
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            to.read_tls(&mut rest).unwrap();
+            to.process_new_packets().unwrap();
+        }
     }
 }
