@@ -13,18 +13,12 @@ mod verifier;
 
 use std::sync::Arc;
 
-use rustls::NamedGroup;
 use rustls::crypto::CryptoProvider;
 
 /// Returns the provider that the program has installed, or that its features select, or else the fallback.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     let installed = CryptoProvider::get_default().cloned();
-    installed.unwrap_or_else(|| {
-        let mut provider = enabled::provider().unwrap_or_else(fallback::provider);
-        // The provider `ring` prefers P-384, which makes a handshake several times slower than X25519.
-        provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
-        Arc::new(provider)
-    })
+    installed.unwrap_or_else(|| Arc::new(enabled::provider().unwrap_or_else(fallback::provider)))
 }
 
 /// Installs [`provider`] for the process, unless it has one. `kube` and `tonic` accept no other.

@@ -268,16 +268,17 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     Ok(Loaded { accepting, connecting, roots, expiry, chain: chain.into(), verifier })
 }
 
-/// Returns the algorithms of `ring`, with P-384 as the last choice for the key exchange.
-///
-/// That curve makes a handshake several times slower than X25519, and handshakes run on the event loop.
+/// Returns the algorithms of `ring`.
 fn provider() -> CryptoProvider {
     #[allow(
         deprecated,
         reason = "with a second provider in the build, a program's own use of the default one would panic"
     )]
     let mut provider = rustls::crypto::ring::default_provider();
-    provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
+    // `rustls` prefers P-384 for the key exchange, which would take half of a simulation's time.
+    if platform::kernel::with(|_| ()).is_some() {
+        provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+    }
     provider
 }
 
@@ -312,40 +313,4 @@ fn unreadable(path: &Path, error: &std::io::Error) -> TlsError {
 
 fn problem(path: &Path, problem: impl ToString) -> TlsError {
     TlsError { path: path.to_owned(), problem: problem.to_string() }
-}
-
-#[cfg(test)]
-mod tests {
-    use rustls::{ClientConnection, Connection, ServerConnection};
-    use testkit::Authority;
-
-    use super::*;
-
-    #[test]
-    fn nodes_exchange_keys_with_x25519() {
-        let authority = Authority::new();
-        authority.sign("n1", "n1.maps", 2100);
-        let paths = ["ca.pem", "n1.pem", "n1.key"].map(|file| authority.path(file));
-        let (loaded, _) = Credentials::open(paths).unwrap().refresh();
-        let name = "n1.maps".try_into().unwrap();
-        let mut client = Connection::from(ClientConnection::new(loaded.connecting, name).unwrap());
-        let mut server = Connection::from(ServerConnection::new(loaded.accepting).unwrap());
-        for _ in 0..2 {
-            transfer(&mut client, &mut server);
-            transfer(&mut server, &mut client);
-        }
-        assert!(!client.is_handshaking() && !server.is_handshaking());
-        let group = client.negotiated_key_exchange_group().map(|it| it.name());
-        assert_eq!(group, Some(NamedGroup::X25519));
-    }
-
-    fn transfer(from: &mut Connection, to: &mut Connection) {
-        let mut bytes = Vec::new();
-        while from.write_tls(&mut bytes).unwrap() > 0 {}
-        let mut rest = &bytes[..];
-        while !rest.is_empty() {
-            to.read_tls(&mut rest).unwrap();
-            to.process_new_packets().unwrap();
-        }
-    }
 }
