@@ -134,8 +134,9 @@ impl Mutant {
 
     /// The bugs that only this crate's tests detect. They require a specific message order or a wrong clock, or they
     /// only slow the store down.
-    const OWN: [Self; 6] = [
+    const OWN: [Self; 7] = [
         Self::CountsLostDisks,
+        Self::FetchesNoPromises,
         Self::CollectsWithoutFences,
         Self::AnswersOldLayout,
         Self::CountsCopies,

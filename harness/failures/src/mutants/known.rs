@@ -143,7 +143,6 @@ const SCENARIOS: &[(&str, &str, &str)] = &[
     ("quorum", "CountsOldLayout", "membership-change"),
     ("quorum", "SettlesUnfilled", "membership-timed"),
     ("quorum", "AnswersForwarder", "membership-wipe"),
-    ("quorum", "FetchesNoPromises", "membership-timed"),
     ("world", "SyncsTooSoon", "slow-voters"),
     ("world", "GatesOpen", "slow-voters"),
     ("world", "LosesLastDurable", "slow-voters"),
