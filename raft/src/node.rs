@@ -86,6 +86,8 @@ pub struct Raft<S: StateMachine> {
     pub(crate) ack: Option<Ack>,
     /// Affects only the gauges. `None` until this node has led or received an append.
     pub(crate) readiness_target: Option<ReadinessTarget>,
+    /// The commit index at the time when a leader last contradicted a committed entry. Affects only the reports.
+    pub(crate) contradicted_at: Option<LogIndex>,
 
     /// The effects of the input being handled. Empty between inputs.
     pub(crate) out: Out<S, Response<S>, Event>,
@@ -195,7 +197,7 @@ impl<S: StateMachine> Node for Raft<S> {
     }
 
     fn problem(&self) -> Option<String> {
-        self.unlisted_member().or_else(|| self.awaited_restore())
+        self.foreign_log().or_else(|| self.unlisted_member()).or_else(|| self.awaited_restore())
     }
 
     fn message_size(message: &Message<S::Command>) -> usize {

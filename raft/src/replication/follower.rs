@@ -31,7 +31,7 @@ impl<S: StateMachine> Raft<S> {
             self.counts.dropped += 1;
             return;
         }
-        if !self.skip_covered(&mut append) {
+        if self.note_contradiction(&append) || !self.skip_covered(&mut append) {
             self.counts.dropped += 1;
             return;
         }

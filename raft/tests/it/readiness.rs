@@ -1,10 +1,11 @@
 //! Tests of the gauges that keep a node unready until an operator may stop the next node.
 
-use cluster::{CATCHING_UP, DISK_REPLACED};
+use cluster::{CATCHING_UP, DISK_REPLACED, Node};
 use raft::{Change, Config, MemberStatus};
 
 use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, n};
+use crate::messages::{append, at};
 use crate::sim_cluster::plain;
 
 fn is_ready(cluster: &ManualCluster, id: u32) -> bool {
@@ -85,4 +86,23 @@ fn node_does_not_wait_for_entries_that_a_later_leader_lacks() {
     cluster.elect(2, &[3]);
     cluster.heartbeats(2, &[2, 3], 2);
     assert!(is_ready(&cluster, 3) && cluster.commit(3) < cluster.node(1).last_index().get());
+}
+
+#[test]
+fn node_whose_committed_entries_a_leader_contradicts_is_not_ready_and_acknowledges_nothing() {
+    let compacting = || plain().with_snapshot_every(1).with_keep_behind(0);
+    let (entry, heartbeat) = (append(5, at(1, 1), &[(5, 0)], 2), append(5, at(5, 2), &[], 2));
+    for message in [entry, heartbeat] {
+        for config in [plain(), compacting()] {
+            let mut cluster = ManualCluster::led(3, config);
+            cluster.replicate(1, 1..=5, &[1, 2, 3]);
+            cluster.heartbeats(1, &[1, 2, 3], 4);
+            assert!(is_ready(&cluster, 2) && cluster.node(2).problem().is_none());
+
+            cluster.inject(3, 2, message.clone());
+            assert!(!is_ready(&cluster, 2) && cluster.wires.is_empty(), "{message:?}");
+            let problem = cluster.node(2).problem().unwrap();
+            assert!(problem.contains("as after a lost disk"), "{problem}");
+        }
+    }
 }
