@@ -52,7 +52,7 @@ pub struct Serving {
     #[command(flatten)]
     peers: Peers,
     /// Join the running cluster that has a node at one of these addresses, instead of listing all nodes. Once the nodes
-    /// have changed, later starts use the list in the data directory, and the addresses in --nodes
+    /// have changed, later starts use the list in the data directory
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     join: Vec<Contact>,
     /// With --join, the address at which nodes and clients reach this node [default: its address in --nodes, --listen,

@@ -26,8 +26,8 @@ const REUSED_FILE: &str = "reused";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
-const REMEDY: &str = "if the other nodes have its data and serve without it, empty it and start the node with \
-    `--join`, as after a lost disk; otherwise see \"An old copy of a directory\" in the manual";
+const REMEDY: &str = "if the other nodes have its data and serve without it, empty it and follow \
+    \"A lost machine\" in the manual; otherwise see \"An old copy of a directory\"";
 
 /// The identity of a running node's disk.
 ///
