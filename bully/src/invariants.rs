@@ -4,11 +4,15 @@
 //! monitor keeps the history that the checks need. In textbook mode it detects the split brains that the textbook
 //! algorithm allows.
 
+mod steps;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use cluster::{Epoch, Node, NodeId, Now, Role};
 
+#[doc(hidden)]
+pub use self::steps::StepMonitor;
 use crate::Bully;
 
 /// A violation of a guarantee.

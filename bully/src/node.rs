@@ -163,6 +163,17 @@ impl Bully {
         self.voter.promised_to()
     }
 
+    /// Returns `true` if a bond keeps this node from voting for any node but `leader` at `now`.
+    pub(crate) fn votes_only_for(&self, leader: NodeId, now: Now) -> bool {
+        let bond = self.voter.bond().filter(|bond| bond.until > now.monotonic);
+        bond.is_some_and(|bond| bond.to.is_none_or(|(to, _)| to == leader))
+    }
+
+    /// Returns `true` if this node has lost a disk, and has not yet recovered its promises.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.awaited().is_some()
+    }
+
     /// Returns a value that differs for each boot of the node. The value is derived from the boot seed.
     pub fn incarnation(&self) -> u64 {
         self.incarnation

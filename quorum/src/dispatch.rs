@@ -371,6 +371,8 @@ impl Router {
             }
             // During a layout change, a node may be fetching an old value that the tombstone must suppress.
             Message::Pending { .. } if env.layouts.next.is_some() => {}
+            // A rebuilding node may not know yet which operation ids its lost disk has used.
+            Message::Pending { .. } if !env.is_whole() => {}
             Message::Pending { op } => {
                 let (next, scan) = (env.next_op(), repair.anti_entropy().op());
                 let oldest = coordinator.oldest_op(env).into_iter().chain(scan).min();

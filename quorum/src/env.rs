@@ -433,14 +433,19 @@ impl Env<'_> {
         }
     }
 
-    /// Moves this node to the incarnation after `incarnation`. This is needed when peers have fenced off the earlier
+    /// Moves this node to an incarnation after `incarnation`. This is needed when peers have fenced off the earlier
     /// incarnations, or when the node has lost the record of its writes in them.
     pub(crate) fn on_outlived(&mut self, incarnation: Incarnation) {
         // This may be a late reply to a message from an earlier incarnation.
         if incarnation < self.incarnation {
             return;
         }
-        let Some(incarnation) = incarnation.next() else {
+        // An earlier replacement of the disk may have received the same report, and must not be mistaken for this one.
+        let later = match self.is_whole() {
+            true => incarnation.next(),
+            false => incarnation.drawn_after(self.seed),
+        };
+        let Some(incarnation) = later else {
             self.counts.dropped += 1;
             return;
         };

@@ -11,6 +11,7 @@ use cluster::{NodeId, PersistCount};
 
 #[doc(hidden)]
 pub use self::steps::StepMonitor;
+use crate::config::Versioning;
 use crate::keyspace::Keyspace;
 use crate::layout::Stage;
 use crate::node::Replica;
@@ -40,7 +41,7 @@ pub struct Violation {
 ///
 /// 3. A version of a key has the same value on all nodes and in all hints, until the value expires.
 /// 4. A running replica's version of a key never decreases. Only tombstones are dropped, and no older version appears
-///    afterwards, except for a key in `latest`.
+///    afterwards, except for a key whose versions are timestamps.
 /// 5. After a crash, a replica's version of a key is at least the version that was durable.
 /// 6. A node never reuses an incarnation that was durable, because operation ids and versions may contain it.
 /// 7. A replica of a cell accepts no ballot below its promise. It may fetch such a version from another replica.
@@ -278,8 +279,11 @@ impl Seen {
         let held = Held::of(entry);
         let history = self.keys.entry(key.clone()).or_insert(History::from(Held::NEVER));
         if held.version < history.last.version {
-            // A write that began after the deletion may have an earlier timestamp until it is restamped.
-            if key.keyspace() != Keyspace::Latest || !history.last.is_collected(replica) {
+            // A write that began after the deletion may have an earlier timestamp.
+            let has_timestamps = key.keyspace() == Keyspace::Latest
+                || key.keyspace() == Keyspace::Register
+                    && replica.common.config.versioning() == Versioning::WallClock;
+            if !has_timestamps || !history.last.is_collected(replica) {
                 let (id, last, version) = (replica.id(), history.last.version, held.version);
                 let what = format!("{id} went from {last:?} to {version:?} of {key}");
                 return Err(Violation { guarantee: "versions never go back", what });

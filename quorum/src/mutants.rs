@@ -132,17 +132,8 @@ impl Mutant {
         Self::CountsCopies,
     ];
 
-    /// The bugs that only this crate's tests detect. They require a specific message order or a wrong clock, or they
-    /// only slow the store down.
-    const OWN: [Self; 7] = [
-        Self::CountsLostDisks,
-        Self::FetchesNoPromises,
-        Self::CollectsWithoutFences,
-        Self::AnswersOldLayout,
-        Self::CountsCopies,
-        Self::IgnoresClockDrift,
-        Self::NeverAsksSpare,
-    ];
+    /// The bugs that only this crate's tests detect. They require a wrong clock, or only slow the store down.
+    const OWN: [Self; 2] = [Self::IgnoresClockDrift, Self::NeverAsksSpare];
 
     /// Returns the bugs that the harness must detect, which excludes those that only this crate's tests detect.
     pub fn judged() -> impl Iterator<Item = Self> {

@@ -238,6 +238,13 @@ impl Incarnation {
         Self(1 + (Rng::from_seed(seed).next() >> 44) as u32)
     }
 
+    /// Returns a random later incarnation, for a node whose lost disk has reached at least this one. The jump shrinks
+    /// as the numbers run out.
+    pub(crate) fn drawn_after(self, seed: u64) -> Option<Self> {
+        let next = self.next()?.0;
+        Some(Self(next + Self::drawn(seed).0 % ((u32::MAX - next) / 1024 + 1)))
+    }
+
     /// Returns the incarnation's number.
     pub const fn get(self) -> u32 {
         self.0

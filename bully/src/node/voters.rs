@@ -11,6 +11,11 @@ impl Bully {
         self.id
     }
 
+    /// Returns the nodes whose majority elects a leader.
+    pub(crate) fn voters(&self) -> &Members {
+        &self.members
+    }
+
     pub(crate) fn listed(&self) -> &Members {
         &self.listed
     }

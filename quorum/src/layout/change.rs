@@ -215,7 +215,7 @@ impl LayoutManager {
     pub(crate) fn tick(&mut self, env: &mut Env, replica: &mut LocalReplica) {
         self.compare_layouts(env);
         self.tidy(env, replica);
-        if let Some(sources) = self.sources() {
+        if let Some(sources) = self.sources_mut() {
             sources.values_mut().for_each(Source::time_passes);
         }
         self.fill(env);

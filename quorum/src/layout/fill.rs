@@ -16,8 +16,14 @@ use crate::replica::scan::FetchedPage;
 use crate::version::{Key, OpId};
 
 impl LayoutManager {
+    /// Returns the progress with each node that is being fetched from.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (NodeId, &Source)> {
+        let sources = if let Filling::Some(sources) = &self.filling { Some(sources) } else { None };
+        sources.into_iter().flatten().map(|(&node, source)| (node, source))
+    }
+
     /// Returns the nodes that are being fetched from, if a fetch is in progress.
-    pub(crate) fn sources(&mut self) -> Option<&mut BTreeMap<NodeId, Source>> {
+    pub(super) fn sources_mut(&mut self) -> Option<&mut BTreeMap<NodeId, Source>> {
         match &mut self.filling {
             Filling::Some(sources) => Some(sources),
             Filling::None | Filling::All(_) => None,
@@ -43,8 +49,8 @@ impl LayoutManager {
             self.filling = Filling::Some(old.map(|it| (it, Source::new())).collect());
             self.end_filling(env);
         }
-        for (&node, source) in self.sources().into_iter().flatten() {
-            if let Some((op, after)) = source.next_page(|| env.new_op()) {
+        for (&node, source) in self.sources_mut().into_iter().flatten() {
+            if let Some((op, after)) = source.next_page(env) {
                 env.out.send(node, Message::Fetch { op, after, layout });
             }
         }
@@ -54,7 +60,7 @@ impl LayoutManager {
     /// as having sent its keys.
     pub(crate) fn on_members_changed(&mut self, env: &mut Env) {
         self.conflicts.retain(|&node, _| env.members.contains(node));
-        let Some(sources) = self.sources() else { return };
+        let Some(sources) = self.sources_mut() else { return };
         sources.retain(|&node, _| env.members.contains(node));
         if !env.config.planted.has(Bug::SkipsRelistedReplicas) {
             for node in env.members.others(env.id).filter(|&it| env.layouts.current.contains(it)) {
@@ -73,8 +79,8 @@ impl LayoutManager {
         op: OpId,
         page: FetchedPage,
     ) {
-        let source = self.sources().and_then(|sources| sources.get_mut(&from));
-        let Some(source) = source.filter(|source| source.is_asked(op)) else {
+        let source = self.sources_mut().and_then(|sources| sources.get_mut(&from));
+        let Some(source) = source.filter(|source| source.outstanding() == Some(op)) else {
             env.counts.late += 1;
             return;
         };

@@ -160,7 +160,7 @@ impl Rebuild {
 
     /// Returns `true` if all peers have acknowledged `Emptied`.
     pub(crate) fn is_noted(&self) -> bool {
-        self.sources.values().all(|source| source.next != Next::Note)
+        self.sources.values().all(Source::is_noted)
     }
 
     /// Returns `true` if this node [must wait](Rebuilder::must_wait_for) for a peer that also lacks data.
@@ -250,6 +250,11 @@ impl Rebuilder {
         self.rebuild.as_ref().map(Rebuild::records)
     }
 
+    /// Returns the progress with each peer, if a rebuild is in progress.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (NodeId, &Source)> {
+        self.rebuild.iter().flat_map(|it| &it.sources).map(|(&node, source)| (node, source))
+    }
+
     /// Returns `true` unless a rebuild is waiting for a peer to acknowledge `Emptied`.
     pub(crate) fn is_noted(&self) -> bool {
         self.rebuild.as_ref().is_none_or(Rebuild::is_noted)
@@ -257,7 +262,7 @@ impl Rebuilder {
 
     /// Returns `true` if `op` is the rebuild's outstanding page request to `from`.
     pub(crate) fn is_fetching(&self, from: NodeId, op: OpId) -> bool {
-        self.rebuild.as_ref().and_then(|it| it.sources.get(&from)).is_some_and(|it| it.is_asked(op))
+        self.rebuild.as_ref().and_then(|it| it.sources.get(&from)?.outstanding()) == Some(op)
     }
 
     /// Returns `true` while the node does not know whether the store is new. Requests are deferred during this time,
@@ -339,7 +344,7 @@ impl Rebuilder {
                 source.due_in = source.patience;
                 env.out.send(node, Message::Emptied { incarnation });
             }
-            if may_fetch && let Some((op, after)) = source.next_page(|| env.new_op()) {
+            if may_fetch && let Some((op, after)) = source.next_page(env) {
                 // `send` waits until the previous page is durable, so pages arrive no faster than the disk can store
                 // them.
                 env.out.send(node, Message::Fetch { op, after, layout: None });
@@ -519,24 +524,33 @@ impl Source {
         self.next == Next::Done
     }
 
-    /// Returns `true` if `op` is the outstanding page request.
-    pub(crate) fn is_asked(&self, op: OpId) -> bool {
-        matches!(self.next, Next::Page { asked: Some(asked), .. } if asked == op)
+    /// Returns `true` if the peer has acknowledged `Emptied`.
+    pub(crate) fn is_noted(&self) -> bool {
+        self.next != Next::Note
+    }
+
+    /// Returns `true` if the pages so far have covered `key`.
+    pub(crate) fn has_sent(&self, key: &Key) -> bool {
+        self.is_done() || matches!(&self.next, Next::Page { after: Some(last), .. } if key <= last)
+    }
+
+    /// Returns the outstanding page request.
+    pub(crate) fn outstanding(&self) -> Option<OpId> {
+        if let Next::Page { asked, .. } = self.next { asked } else { None }
     }
 
     /// Returns the operation id of the next page request and the key after which the page starts. Returns `None` if no
     /// page is needed, or if the outstanding request has not timed out.
-    pub(crate) fn next_page(
-        &mut self,
-        new_op: impl FnOnce() -> OpId,
-    ) -> Option<(OpId, Option<Key>)> {
+    pub(crate) fn next_page(&mut self, env: &mut Common) -> Option<(OpId, Option<Key>)> {
         let Next::Page { after, asked } = &mut self.next else { return None };
         if self.due_in > 0 {
             return None;
         }
         self.due_in = self.patience;
         self.patience = (2 * self.patience).min(PATIENCE_MAX);
-        Some((*asked.get_or_insert_with(new_op), after.clone()))
+        // A peer serves only the incarnation that has last reported its layouts.
+        asked.take_if(|op| op.incarnation != env.incarnation);
+        Some((*asked.get_or_insert_with(|| env.new_op()), after.clone()))
     }
 
     /// Records a page that ends at the key `upto`, or the last page for `None`.

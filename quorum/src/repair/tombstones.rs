@@ -29,7 +29,7 @@
 //! A node that has lost its disk receives the fences during its rebuild. Until then, a delayed message could undo the
 //! deletion on that node, but only if the message is older than the deletion, the collection and the node's restart.
 //! Such a node has also lost its incarnation counter. Its peers report the last incarnation they have seen, and the
-//! node continues from there.
+//! node continues with a random later one.
 
 use std::collections::BTreeMap;
 

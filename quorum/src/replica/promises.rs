@@ -50,6 +50,11 @@ impl Promises {
         self.by_key.get(key).is_some_and(|promise| promise.is_inherited)
     }
 
+    /// Returns the cells that the replica has fetched, and for which it has accepted no ballot since.
+    pub(crate) fn inherited(&self) -> impl Iterator<Item = &Key> {
+        self.by_key.iter().filter(|(_, promise)| promise.is_inherited).map(|(key, _)| key)
+    }
+
     /// Returns the ballot promised for `key`, or zero if there is no promise.
     pub(super) fn promise(&self, key: &Key) -> Version {
         self.by_key.get(key).map_or(Version::ZERO, |promise| promise.ballot)
@@ -71,7 +76,7 @@ impl Promises {
     }
 
     /// Returns the keys after `after` that have a promise, in order.
-    pub(super) fn promised(&self, after: Option<&Key>) -> impl Iterator<Item = &Key> {
+    pub(crate) fn promised(&self, after: Option<&Key>) -> impl Iterator<Item = &Key> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.by_key.range::<Key, _>((from, Bound::Unbounded)).map(|(key, _)| key)
     }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use cluster::{Node, NodeId};
 use quorum::invariants::converged;
 use quorum::{
-    Collected, Config, Error, Key, Level, Message, Record, Reply, Request, Value, Version,
+    Collected, Config, Error, Incarnation, Key, Level, Message, Record, Reply, Request, Value,
+    Version,
 };
 
 use crate::rig::{OP, Rig, entry, n};
@@ -199,4 +200,33 @@ fn wipe_restarts_only_the_requests_that_involve_the_node_and_only_once() {
             assert_matches!(rig.tell(node, emptied)[..], [Message::Noted { .. }]);
         }
     }
+}
+
+/// With equal incarnations, a peer would take the second loss for a duplicate, and keep counting the lost disk.
+#[test]
+fn successive_empty_disks_get_different_incarnations_from_the_same_report() {
+    for heard in [1 << 21, u32::MAX - (1 << 30)].map(Incarnation::new) {
+        let mut rig = Rig::new(Config::default(), 3);
+        let [first, second] = [(); 2].map(|()| {
+            rig.wipe(n(1));
+            let incarnation = rig.node(n(1)).incarnation();
+            rig.tell(2, Message::Noted { incarnation, is_whole: true, heard, layouts: None });
+            rig.node(n(1)).incarnation()
+        });
+        assert!(first > heard && second > heard && first != second, "{first:?} and {second:?}");
+    }
+}
+
+#[test]
+fn rebuild_finishes_although_the_incarnation_changes_while_a_page_is_outstanding() {
+    let mut rig = Rig::new(Config::default(), 4);
+    rig.done(n(1), Request::layout(Some(vec![n(1), n(2), n(3)])));
+    rig.run(Duration::from_secs(2), all);
+    assert_eq!(rig.gauge(n(1), "layout"), 2);
+    rig.wipe(n(1));
+    rig.run(Duration::from_secs(1), dropping(|it| matches!(it.message, Message::Page { .. })));
+    let incarnation = rig.node(n(1)).incarnation();
+    rig.tell(2, Message::Outlived { incarnation });
+    rig.run(Duration::from_secs(5), all);
+    assert_eq!(rig.gauge(n(1), cluster::DISK_REPLACED), 0);
 }

@@ -165,3 +165,12 @@ fn tombstones_stay_until_every_replica_has_synced_the_deletion() {
     rig.run(2 * A_WHILE, no_collection);
     assert_eq!(tombstones(&rig), [1; 3]);
 }
+
+/// Its incarnation may be below that of its lost disk, whose late writes the fence must reject.
+#[test]
+fn rebuilding_node_reports_no_fence() {
+    let mut rig = Rig::new(Config::default(), 3);
+    assert_matches!(rig.tell(2, Message::Pending { op: OP })[..], [Message::UnderWay { .. }]);
+    rig.wipe(n(1));
+    assert_eq!(rig.tell(2, Message::Pending { op: OP }), []);
+}

@@ -22,6 +22,8 @@ const ACKNOWLEDGEMENTS: &str = "acknowledged entries are stored";
 const COMMITS: &str = "commits need a majority";
 /// Only voters are candidates. They win with a majority of the votes, and no voter's log is ahead of theirs.
 const ELECTIONS: &str = "elections need a majority";
+/// An initial voter votes only after all others have stored its disk id.
+const FOUNDERS: &str = "founders know each other";
 /// While a leader has a lease, a majority of the voters refuses other candidates.
 const LEASES: &str = "lease exclusion";
 /// Nodes that have applied the same entries have the same sessions.
@@ -41,6 +43,8 @@ const SESSIONS_INTERVAL: u64 = 8;
 #[derive(Default)]
 pub struct StepMonitor {
     before: BTreeMap<NodeId, Before>,
+    /// The first disk of each node.
+    disks: BTreeMap<NodeId, DiskId>,
     /// The first node that was observed at each applied index, with a digest of its sessions.
     sessions: BTreeMap<LogIndex, (NodeId, u64)>,
 }
@@ -77,6 +81,10 @@ impl StepMonitor {
         let before = self.before.remove(&node.id).filter(|it| it.life == node.reads.life);
         self.before.insert(node.id, Before::of(node, before.as_ref()));
         let all = Running(running);
+        self.disks.entry(node.id).or_insert(node.identity().disk);
+        for &(peer, _) in running.iter().filter(|it| it.0.id != node.id) {
+            self.check_founded(node, peer).and(self.check_founded(peer, node))?;
+        }
         for &(leader, now) in running {
             let RoleState::Leader(leadership) = &leader.role else { continue };
             all.check_lease(leader, now)?;
@@ -138,6 +146,24 @@ impl StepMonitor {
         violated(ACKNOWLEDGEMENTS, what)
     }
 
+    /// Checks that `peer` would notice if the founded `node` lost its disk.
+    fn check_founded<S: StateMachine>(
+        &self,
+        node: &Raft<S>,
+        peer: &Raft<S>,
+    ) -> Result<(), Violation> {
+        let (own, theirs) = (&node.identities.metadata, &peer.identities.metadata);
+        if own.founded
+            && own.founders.contains_key(&peer.id)
+            && self.disks.get(&peer.id) == Some(&theirs.own.disk)
+            && theirs.founders.get(&node.id) != Some(&own.own.disk)
+        {
+            let what = format!("{} may vote, but {} has not stored its disk id", node.id, peer.id);
+            return violated(FOUNDERS, what);
+        }
+        Ok(())
+    }
+
     fn check_sessions<S: StateMachine>(&mut self, node: &Raft<S>) -> Result<(), Violation> {
         if node.replica.is_external || node.is_witness() {
             return Ok(());
@@ -190,19 +216,18 @@ impl<'a, S: StateMachine> Running<'a, S> {
 
     /// Returns `true` if `supports` holds for a majority of each set of voters in `configuration`.
     ///
-    /// A voter counts only if `leader` has heard from the voter's disk. `supports` receives the voter's member index,
-    /// and the voter itself if it runs on that disk.
+    /// `supports` receives the voter's member index if `leader` has heard from the voter's disk, and the voter itself if
+    /// it runs on that disk.
     fn has_majority(
         &self,
         leader: &Raft<S>,
         configuration: &Configuration,
-        supports: impl Fn(usize, Option<(&Raft<S>, Now)>) -> bool,
+        supports: impl Fn(Option<usize>, Option<(&Raft<S>, Now)>) -> bool,
     ) -> bool {
         let counts = |id: NodeId, disk: DiskId| {
             let place = leader.members.index_of(id);
             let place = place.filter(|&place| leader.identities.peers[place].disk == disk);
-            let voter = self.get(id).filter(|it| it.0.identity().disk == disk);
-            place.is_some_and(|place| supports(place, voter))
+            supports(place, self.get(id).filter(|it| it.0.identity().disk == disk))
         };
         let is_met = |voters: &BTreeSet<NodeId>, disk: fn(&Configuration, NodeId) -> DiskId| {
             let count = voters.iter().filter(|&&id| counts(id, disk(configuration, id))).count();
@@ -214,9 +239,9 @@ impl<'a, S: StateMachine> Running<'a, S> {
     }
 
     fn check_lease(&self, leader: &Raft<S>, now: Now) -> Result<(), Violation> {
-        // A voter that is down refuses all candidates for a while after its boot.
-        let is_bound = |place: usize, voter: Option<(&Raft<S>, Now)>| {
-            place == leader.place
+        // A voter that is down refuses all candidates for a while after its boot, and a lost disk never votes.
+        let is_bound = |place: Option<usize>, voter: Option<(&Raft<S>, Now)>| {
+            place == Some(leader.place)
                 || voter.is_none_or(|(it, now)| now.monotonic < it.election.supports_until)
         };
         let mut open = leader.log.history().open(leader.commit);
@@ -242,10 +267,11 @@ impl<'a, S: StateMachine> Running<'a, S> {
     }
 
     fn check_election(&self, leader: &Raft<S>) -> Result<(), Violation> {
-        let has_voted = |_, voter: Option<(&Raft<S>, Now)>| {
-            voter.is_none_or(|(it, _)| {
-                it.term > leader.term || (it.term, it.vote) == (leader.term, Some(leader.id))
-            })
+        let has_voted = |place: Option<usize>, voter: Option<(&Raft<S>, Now)>| {
+            place.is_some()
+                && voter.is_none_or(|(it, _)| {
+                    it.term > leader.term || (it.term, it.vote) == (leader.term, Some(leader.id))
+                })
         };
         if self.has_majority(leader, leader.configuration(), has_voted) {
             return Ok(());
@@ -260,9 +286,10 @@ impl<'a, S: StateMachine> Running<'a, S> {
         before: &Before,
     ) -> Result<(), Violation> {
         let (id, index) = (leader.id, leader.commit);
-        let has_stored = |place: usize, _: Option<(&Raft<S>, Now)>| match place == leader.place {
-            true => leader.log.durable() >= index,
-            false => leadership.followers[place].matched >= index,
+        let has_stored = |place: Option<usize>, _: Option<(&Raft<S>, Now)>| match place {
+            Some(place) if place == leader.place => leader.log.durable() >= index,
+            Some(place) => leadership.followers[place].matched >= index,
+            None => false,
         };
         // The step may have appended a configuration before or after the commit.
         let mut configurations = [&*before.configuration, leader.configuration()].into_iter();

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::bully::invariants::{self, Monitor};
+use ::bully::invariants::{self, Monitor, StepMonitor};
 use ::bully::{
     Answer as BullyAnswer, Bully, Config, Error, Mode, Reconfigurable, ReconfigurableConfig,
     Request, Response,
@@ -149,7 +149,7 @@ struct Elections<N = Bully>(PhantomData<fn() -> N>);
 
 impl<N: Electing> Pattern for Elections<N> {
     type Node = N;
-    type Monitor = CoverageMonitor<Monitor, sometimes::Last>;
+    type Monitor = CoverageMonitor<(Monitor, StepMonitor), sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
@@ -227,8 +227,11 @@ impl<N: Electing> Pattern for Elections<N> {
         let (id, node, now) = stepped;
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, (id, node.core(), now), marks);
-        coverage.monitor.observe(all.map(|(id, node, now)| (id, node.core(), now))).map_err(
-            |broken| super::violation(broken.guarantee, broken.what, Guarantee::ElectionSafety),
-        )
+        let (monitor, steps) = &mut coverage.monitor;
+        let ids_and_nodes = Vec::from_iter(all.map(|(id, node, now)| (id, node.core(), now)));
+        let running = Vec::from_iter(ids_and_nodes.iter().map(|&(_, node, now)| (node, now)));
+        monitor.observe(ids_and_nodes.into_iter()).and(steps.observe(&running)).map_err(|broken| {
+            super::violation(broken.guarantee, broken.what, Guarantee::ElectionSafety)
+        })
     }
 }

@@ -158,7 +158,11 @@ fn of<const KIND: usize>(config: Config) -> Implementation {
         grace: GRACE,
         start: Arc::new(move |setting| {
             let config = fitting(&speculative_by_seed(&config, setting), setting.nodes);
-            start::<Store<REGISTERS>>(config, Variant::of::<Store<KIND>>(), setting)
+            let mut variant = Variant::of::<Store<KIND>>();
+            if config.versioning() == Versioning::WallClock {
+                variant.native = || Some(Box::new(StoreClient::of_wall_clocks()));
+            }
+            start::<Store<REGISTERS>>(config, variant, setting)
         }),
         serve: None,
     }
@@ -382,8 +386,8 @@ impl<const KIND: usize> Pattern for Store<KIND> {
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, stepped, marks);
         let (monitor, steps) = &mut coverage.monitor;
-        let result = monitor.observe(replica);
-        result.and_then(|()| steps.observe(replica, all.map(|it| it.1))).map_err(|broken| {
+        let (result, running) = (monitor.observe(replica), Vec::from_iter(all.map(|it| it.1)));
+        result.and_then(|()| steps.observe(replica, &running)).map_err(|broken| {
             let what = format!("{}: {}", broken.guarantee, broken.what);
             Violation::new(Guarantee::VersionSafety, what)
         })

@@ -45,6 +45,8 @@ pub(crate) struct StoreClient {
     /// Whether a lost disk or a layout change may have dropped acknowledged copies. The guarantee that a reply states
     /// must hold even then.
     has_lost_copies: bool,
+    /// Whether versions are timestamps.
+    has_wall_clocks: bool,
     number: u64,
     finishing: bool,
     asked: BTreeMap<u64, Asked>,
@@ -202,6 +204,11 @@ impl StoreClient {
         Self { topology: Topology { are_apart: true, ..Topology::default() }, ..Self::default() }
     }
 
+    /// Creates a client for a store whose versions are timestamps.
+    pub(crate) fn of_wall_clocks() -> Self {
+        Self { has_wall_clocks: true, ..Self::default() }
+    }
+
     /// Creates a client that mostly uses keys with siblings.
     pub(crate) fn of_siblings() -> Self {
         Self { prefers_siblings: true, ..Self::default() }
@@ -261,7 +268,9 @@ impl StoreClient {
             return broken(format!("{request:?} was answered as a read"));
         };
         let least = known.least(&self.topology, count, promise);
-        let is_forgotten = version == Version::ZERO && self.may_be_forgotten(key, least);
+        // Once a tombstone is dropped, a node with a slow wall clock can write a lower version.
+        let is_forgotten =
+            (version == Version::ZERO || self.has_wall_clocks) && self.may_be_forgotten(key, least);
         if version < least && !is_forgotten {
             return broken(format!(
                 "{request:?} at {level:?} returned {version:?}, {promise:?}, though {least:?} was stored before the request"
