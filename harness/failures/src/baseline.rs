@@ -87,6 +87,14 @@ impl Baseline {
         baseline
     }
 
+    /// Replaces the scenarios and groups that `observed` has, and keeps the others.
+    #[must_use]
+    pub fn updated(mut self, observed: &Self) -> Self {
+        self.scenarios.extend(observed.scenarios.clone());
+        self.groups.extend(observed.groups.clone());
+        self
+    }
+
     /// Returns the counts of `observed` that differ from this baseline. Averages of fewer than ten seeds are ignored.
     pub fn deviations(&self, observed: &Self) -> Vec<Deviation> {
         let (mut deviations, absent) = (Vec::new(), Averages::default());
@@ -243,6 +251,13 @@ mod tests {
         assert_eq!(deviating(&recorded, &observe(1, 112, "old")), [MESSAGES; 2]);
         assert_eq!(deviating(&recorded, &observe(1, 88, "old")), [MESSAGES; 2]);
         assert_eq!(deviating(&recorded, &observe(1, 100, "new")), ["new", "old"]);
+    }
+
+    #[test]
+    fn update_replaces_only_what_was_observed() {
+        let (old, new) = (observe(0, 100, "rare"), observe(1, 200, "rare"));
+        assert_eq!(old.clone().updated(&new), new);
+        assert_eq!(old.clone().updated(&Baseline::default()), old);
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub(crate) struct Args {
     pub(super) quick: bool,
     /// Store the counts of the simulated runs in xtask/baselines, instead of comparing them with those files
     #[arg(long, conflicts_with_all = [
-        "scenario", "drill", "world", "seeds", "seeds_percent", "quick", "seed", "nodes", "scenario_time",
+        "drill", "world", "seeds", "seeds_percent", "quick", "seed", "nodes", "scenario_time",
         "scenario_file", "backends",
     ])]
     pub(super) record_baselines: bool,

@@ -23,9 +23,22 @@ fn ours(observed: &Observed) -> impl Iterator<Item = &(&'static str, Baseline)> 
     observed.iter().filter(|it| !RIVALS.contains(&it.0) && it.1 != Baseline::default())
 }
 
-pub(super) fn record(observed: &Observed) -> anyhow::Result<()> {
-    ours(observed).try_for_each(|(implementation, baseline)| {
-        let path = path(implementation);
+fn read(implementation: &str) -> anyhow::Result<Baseline> {
+    let path = path(implementation);
+    let parse = || anyhow::Ok(fs::read_to_string(&path)?.parse()?);
+    parse().with_context(|| {
+        format!(
+            "{} is unusable, and --record-baselines without --scenario replaces it",
+            path.display()
+        )
+    })
+}
+
+/// Stores `observed`. If it `is_partial`, the other scenarios keep their baselines.
+pub(super) fn record(observed: &Observed, is_partial: bool) -> anyhow::Result<()> {
+    ours(observed).try_for_each(|(implementation, observed)| {
+        let kept = if is_partial { read(implementation)? } else { Baseline::default() };
+        let (path, baseline) = (path(implementation), kept.updated(observed));
         fs::write(&path, baseline.to_string()).with_context(|| path.display().to_string())?;
         Ok(say!("recorded {}", path.display())?)
     })
@@ -38,12 +51,7 @@ pub(super) fn compare(selection: &Selection, observed: &Observed) -> anyhow::Res
     }
     let mut total = 0;
     for (implementation, observed) in ours(observed) {
-        let path = path(implementation);
-        let read = || anyhow::Ok(fs::read_to_string(&path)?.parse::<Baseline>()?);
-        let recorded = read().with_context(|| {
-            format!("{} is unusable, and --record-baselines replaces it", path.display())
-        })?;
-        let deviations = recorded.deviations(observed);
+        let deviations = read(implementation)?.deviations(observed);
         for deviation in deviations.iter().take(PRINTED_MAX) {
             say!("DEVIATES in {implementation}, {deviation}")?;
         }

@@ -61,7 +61,7 @@ pub(super) fn judge(
         return Ok(ExitCode::FAILURE);
     }
     if args.record_baselines {
-        baselines::record(&observed)?;
+        baselines::record(&observed, !args.scenario.is_empty())?;
     } else if let count @ 1.. = baselines::compare(selection, &observed)? {
         say!(
             "but {count} counts deviate from their baselines; if that is intended, run with --record-baselines"
