@@ -181,16 +181,20 @@ fn dlock(mutant: dlock::Mutant) -> Planted {
 fn quorum(mutant: quorum::Mutant) -> Planted {
     use implementations::quorum::{across, cells_with, config, latest_with, siblings_with, with};
     use quorum::Mutant::{
-        AcceptsBelowPromise, AcceptsSuperseded, AnswersForwarder, ForgetsBeforeDurable,
-        ForgetsOwnSiblings, KeepsNewerSiblings, LocalCountsAll, PromisesBeforeDurable,
-        RepeatsChanges, RewriteForgetsEarlierLives, RewriteForgetsHints, RewriteForgetsPromises,
+        AcceptsBelowPromise, AcceptsSuperseded, AnswersForwarder, CountsCopies, FetchesNoPromises,
+        ForgetsBeforeDurable, ForgetsOwnSiblings, KeepsNewerSiblings, LocalCountsAll,
+        PromisesBeforeDurable, RepeatsChanges, RewriteForgetsEarlierLives, RewriteForgetsHints,
+        RewriteForgetsPromises,
     };
     let usual = quorum::Config::default().plant(mutant);
     let implementation = match mutant {
         AnswersForwarder | LocalCountsAll => across(usual),
-        AcceptsBelowPromise | PromisesBeforeDurable | RepeatsChanges | RewriteForgetsPromises => {
-            cells_with(config().plant(mutant))
-        }
+        AcceptsBelowPromise
+        | CountsCopies
+        | FetchesNoPromises
+        | PromisesBeforeDurable
+        | RepeatsChanges
+        | RewriteForgetsPromises => cells_with(config().plant(mutant)),
         AcceptsSuperseded => latest_with(usual),
         ForgetsOwnSiblings | KeepsNewerSiblings => siblings_with(usual),
         ForgetsBeforeDurable | RewriteForgetsHints | RewriteForgetsEarlierLives => {

@@ -47,7 +47,7 @@ pub trait NativeClient<N: Node>: Send {
         false
     }
 
-    /// Notifies the client that a disk was damaged or wiped.
+    /// Notifies the client that a disk was damaged or wiped, or will be.
     fn note_lost_disk(&mut self) {}
 
     /// Notifies the client that all faults are healed, so that it sends its closing requests.

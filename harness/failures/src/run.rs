@@ -359,7 +359,9 @@ impl Run {
         nemesis.state.rebuilds_by_itself = implementation.rebuilds_by_itself();
         let mut clients = clients(implementation, case.clients, &mut rng);
         let scenario = Scenario::named(&case.scenario);
-        if case.operator || scenario.is_some_and(|it| it.renews_disks) {
+        let loses_disks = scenario.is_some_and(|it| it.loses_disks);
+        // An election has no log, so its nodes recover without an operator.
+        if case.operator || loses_disks && implementation.workload != Workload::Elections {
             let operator = match case.operator {
                 true => Operator::new(implementation.removable(&members)),
                 false => Operator::renewing(),
@@ -374,6 +376,9 @@ impl Run {
         }
         if asks_natively {
             subject.start_companion(case.seed ^ COMPANION_STREAM);
+        }
+        if loses_disks {
+            subject.expect_lost_disks();
         }
         let hands_over = scenario.is_some_and(|it| it.hands_over);
         if hands_over {

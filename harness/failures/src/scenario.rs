@@ -68,8 +68,8 @@ pub struct Scenario {
     pub(crate) draws_settings: bool,
     /// Whether leadership transfers are requested continuously.
     pub(crate) hands_over: bool,
-    /// Whether an operator continuously renews disks, without making other membership changes.
-    pub(crate) renews_disks: bool,
+    /// Whether nodes lose their disks, which an operator renews continuously. No node then trusts its disk.
+    pub(crate) loses_disks: bool,
     /// If not empty, the scenario runs only in the simulator and only for these patterns.
     patterns: &'static [&'static str],
     draw: fn(&mut Plan<'_>),
@@ -225,8 +225,8 @@ impl Scenario {
         Self { draws_settings: true, ..self }
     }
 
-    const fn renewing_disks(self) -> Self {
-        Self { renews_disks: true, ..self }
+    const fn losing_disks(self) -> Self {
+        Self { loses_disks: true, ..self }
     }
 
     const fn handing_over(self) -> Self {

@@ -18,6 +18,9 @@ use cluster::{NodeId, Rng};
 /// Separates this random stream from the other streams that are derived from the same seed.
 const STREAM: u64 = 0x5E77_1265_0000_0001;
 
+/// The name of the setting with which a cluster survives no loss of a disk.
+pub(crate) const TRUSTING_DISKS: &str = "trusting_disks";
+
 /// The settings in which a run differs from its implementation's configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]

@@ -123,6 +123,9 @@ pub trait SystemUnderTest: Cluster<Request = Op, Response = Answer> {
     /// Starts a [second native client](Pattern::companion) beside the first, if the pattern has one.
     fn start_companion(&mut self, _seed: u64) {}
 
+    /// Tells the native clients that disks will be lost.
+    fn expect_lost_disks(&mut self) {}
+
     /// Makes `poll` return early before some messages arrive, which are chosen by `seed`. Has no effect outside the
     /// simulator.
     fn stop_at_steps(&mut self, _seed: u64) {}

@@ -38,6 +38,8 @@ pub(crate) struct LogClient {
     unwritten: BTreeSet<u64>,
     /// Whether the client has requested a membership change.
     has_changed: bool,
+    /// Whether a voter may lose its disk. With fewer voters, that could be the loss of a majority.
+    may_lose_disks: bool,
     phase: Phase,
 }
 
@@ -164,7 +166,7 @@ impl LogClient {
                 let to = rng.pick(sim.members()).copied().filter(|_| rng.chance(500_000));
                 (Asked::Transfer { to }, Request::Transfer { to })
             }
-            _ if !self.changes() => {
+            _ if !self.changes() && !self.may_lose_disks => {
                 self.has_changed = true;
                 change(random_change(sim, rng)?)
             }
@@ -388,6 +390,10 @@ impl<S: RegisterMachine> NativeClient<Service<S>> for LogClient {
             response,
             Extended::Released(Err(Error::Deposed | Error::ChangeInProgress | Error::NotCaughtUp))
         )
+    }
+
+    fn note_lost_disk(&mut self) {
+        self.may_lose_disks = true;
     }
 
     fn finish(&mut self) {

@@ -1,11 +1,11 @@
 //! Starts the cluster of a run.
 
-use cluster::Unsupported;
+use cluster::{Rng, Unsupported};
 
 use crate::implementation::{Implementation, NoStart, World};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
-use crate::settings::Settings;
+use crate::settings::{Settings, TRUSTING_DISKS};
 use crate::system::SystemUnderTest;
 
 /// Returns the random settings that the run of `case` uses for `implementation`.
@@ -25,10 +25,17 @@ pub(super) fn start(
     implementation: &Implementation,
     case: &Case,
 ) -> Result<(Box<dyn SystemUnderTest>, Settings), NoStart> {
-    let mut subject = (implementation.start)(&case.setting())?;
-    let settings =
-        if draws_settings(case) { subject.draw_settings(case.seed)? } else { Settings::default() };
-    Ok((subject, settings))
+    let loses_disks = Scenario::named(&case.scenario).is_some_and(|it| it.loses_disks);
+    let mut seed = case.seed;
+    loop {
+        let mut subject = (implementation.start)(&case.setting())?;
+        let settings =
+            if draws_settings(case) { subject.draw_settings(seed)? } else { Settings::default() };
+        if !loses_disks || settings.drawn.iter().all(|it| it.0 != TRUSTING_DISKS) {
+            return Ok((subject, settings));
+        }
+        seed = Rng::from_seed(seed).next();
+    }
 }
 
 /// Returns an error if `scenario` is not meant for `implementation` in `world`.

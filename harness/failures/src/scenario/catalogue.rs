@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{ClockFault, Damage, DiskFault, LinkFault};
 
 use super::moves::{Move, Split, Targets};
-use super::templates::{locks, nodes, voters};
+use super::templates::{FORGETS_PROMISES, SURVIVE_WIPES, locks, nodes, voters};
 use super::{Plan, Scenario, procedures, rare, swarm};
 use crate::implementation::World;
 
@@ -278,20 +278,8 @@ pub const ALL: &[Scenario] = &[
             plan.at(22 + 60 * turn / turns, Move::Restart(Targets::All));
         }
     })
-    .beyond("a node that forgets its promises can make conflicting promises")
-    .survived_by(&[
-        "bully",
-        "bully-candidates",
-        "raft",
-        "raft-durable",
-        "dlock",
-        "quorum",
-        "quorum-latest",
-        "quorum-siblings",
-        "quorum-cells",
-        "quorum-regular",
-        "quorum-datacentres",
-    ]),
+    .beyond(FORGETS_PROMISES)
+    .survived_by(SURVIVE_WIPES),
     nodes("node-recovery", "a node is down for a long time, then catches up", 1, |plan| {
         plan.at(10, Move::Crash(Targets::Any(1)));
         plan.at(85, Move::Restart(Targets::All));
@@ -420,6 +408,7 @@ pub const ALL: &[Scenario] = &[
     rare::REQUEST_BATCHES,
     rare::HIGHEST_HALF_CUT,
     rare::TIMED_FAULTS,
+    rare::REPEATED_WIPES,
     nodes("client-crash", "clients crash in the middle of a call", 3, |plan| {
         for turn in 0..6 {
             plan.at(10 + 14 * turn, Move::CrashClient { holding: false });
@@ -463,6 +452,7 @@ pub const ALL: &[Scenario] = &[
         .core_first()
         .drawing_settings(),
     rare::MEMBERSHIP_TIMED,
+    rare::MEMBERSHIP_WIPES,
     procedures::RENEW_LOST_MACHINE,
     locks("lock-holder-crash", "clients crash while holding a lock", |plan| {
         for percent in [20, 45, 70] {

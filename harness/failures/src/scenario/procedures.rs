@@ -13,7 +13,7 @@ pub(super) const RENEW_LOST_MACHINE: Scenario = nodes(
     3,
     replace_machines,
 )
-.renewing_disks()
+.losing_disks()
 .simulated_for(&["raft", "dlock"])
 .beyond("with witnesses, the lost disk may have held the only copy of an entry")
 .survived_by(&["raft", "raft-durable", "dlock"]);

@@ -1,10 +1,12 @@
 //! Scenarios that target states which random fault mixes rarely reach.
 
+use std::ops::RangeInclusive;
+
 use cluster::{LinkFault, NodeId};
 
 use super::moves::{Move, Split, Targets};
-use super::templates::{nodes, voters};
-use super::{Plan, Scenario};
+use super::templates::{FORGETS_PROMISES, SURVIVE_WIPES, nodes, voters};
+use super::{Plan, Scenario, swarm};
 
 const EVERY_PATTERN: &[&str] = &["bully", "raft", "dlock", "quorum"];
 
@@ -32,19 +34,7 @@ pub(super) const LATE_REPLIES: Scenario = nodes(
     "late-replies",
     "one node restarts repeatedly, and receives replies to its earlier incarnations",
     4,
-    |plan| {
-        let delay_max = plan.millis(300..=1_000);
-        let (delay_ppm, duplicate_ppm) = (250_000, 250_000);
-        plan.links(LinkFault { delay_ppm, delay_max, duplicate_ppm, ..LinkFault::default() });
-        let node = Targets::Node(any_node(plan));
-        let mut at = plan.span / 5;
-        while at < plan.span * 9 / 10 {
-            plan.exactly(at, Move::Crash(node));
-            at += plan.millis(1..=10);
-            plan.exactly(at, Move::Restart(node));
-            at += plan.millis(50..=400);
-        }
-    },
+    |plan| outrun_messages(plan, Move::Crash, 50..=400),
 )
 .asking_natively()
 .drawing_settings()
@@ -104,6 +94,42 @@ pub(super) const MEMBERSHIP_TIMED: Scenario = voters(
 .drawing_settings()
 .simulated_for(EVERY_PATTERN);
 
+pub(super) const REPEATED_WIPES: Scenario = nodes(
+    "repeated-wipes",
+    "one node loses its disk repeatedly, while messages of its earlier disks are in flight and timed faults strike",
+    2,
+    |plan| wipe_repeatedly(plan, 3),
+)
+.losing_disks()
+.striking_steps()
+.asking_natively()
+.drawing_settings()
+.simulated_for(EVERY_PATTERN)
+.beyond(FORGETS_PROMISES)
+.survived_by(SURVIVE_WIPES);
+
+pub(super) const MEMBERSHIP_WIPES: Scenario = voters(
+    "membership-repeated-wipes",
+    "voters change while one node loses its disk repeatedly and timed faults strike",
+    2,
+    // The operator may have removed a voter, and a majority of the rest must keep their disks.
+    |plan| wipe_repeatedly(plan, 4),
+)
+.losing_disks()
+.striking_steps()
+.asking_natively()
+.drawing_settings()
+.simulated_for(EVERY_PATTERN)
+.beyond(FORGETS_PROMISES)
+.survived_by(SURVIVE_WIPES);
+
+fn wipe_repeatedly(plan: &mut Plan<'_>, nodes_min: usize) {
+    if plan.nodes >= nodes_min {
+        outrun_messages(plan, Move::Wipe, 100..=1_500);
+        swarm::hardware(plan);
+    }
+}
+
 /// Causes the rare messages of elections and catch-ups. The run adds the timed faults.
 fn provoke(plan: &mut Plan<'_>) {
     if plan.rng.chance(500_000) {
@@ -112,6 +138,22 @@ fn provoke(plan: &mut Plan<'_>) {
     }
     plan.at(15, Move::Crash(Targets::Leader));
     plan.at(35, Move::Restart(Targets::All));
+    swarm::hardware(plan);
+}
+
+/// Stops one node with `stop` and restarts it, faster than some messages travel. It then runs for `up_millis`.
+fn outrun_messages(plan: &mut Plan<'_>, stop: fn(Targets) -> Move, up_millis: RangeInclusive<u64>) {
+    let delay_max = plan.millis(300..=1_000);
+    let (delay_ppm, duplicate_ppm) = (250_000, 250_000);
+    plan.links(LinkFault { delay_ppm, delay_max, duplicate_ppm, ..LinkFault::default() });
+    let node = Targets::Node(any_node(plan));
+    let mut at = plan.span / 5;
+    while at < plan.span * 9 / 10 {
+        plan.exactly(at, stop(node));
+        at += plan.millis(1..=10);
+        plan.exactly(at, Move::Restart(node));
+        at += plan.millis(up_millis.clone());
+    }
 }
 
 fn any_node(plan: &mut Plan<'_>) -> NodeId {

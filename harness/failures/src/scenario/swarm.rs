@@ -20,6 +20,17 @@ pub(super) fn draw(plan: &mut Plan<'_>) {
         };
         plan.links(bad);
     }
+    hardware(plan);
+    mixture(plan, &[15, 30, 45, 60, 75, 90]);
+    // Always crash one leader and pause another, in addition to the random faults.
+    plan.at(20, Move::Crash(Targets::Leader));
+    plan.at(50, Move::Restart(Targets::All));
+    plan.at(65, Move::Pause(Targets::Leader));
+    plan.at(80, Move::Resume(Targets::All));
+}
+
+/// Gives some runs skewed clocks, and some slow disks that may tear writes.
+pub(super) fn hardware(plan: &mut Plan<'_>) {
     // Real processes read the system clock, which cannot be skewed.
     if plan.rng.chance(300_000) && plan.world != World::Net {
         let jump_max = Duration::from_secs(1);
@@ -31,12 +42,6 @@ pub(super) fn draw(plan: &mut Plan<'_>) {
         let disk = DiskFault { slow, torn, ..DiskFault::default() };
         plan.at(12, Move::Disk { whom: Targets::All, disk });
     }
-    mixture(plan, &[15, 30, 45, 60, 75, 90]);
-    // Always crash one leader and pause another, in addition to the random faults.
-    plan.at(20, Move::Crash(Targets::Leader));
-    plan.at(50, Move::Restart(Targets::All));
-    plan.at(65, Move::Pause(Targets::Leader));
-    plan.at(80, Move::Resume(Targets::All));
 }
 
 /// Selects a random subset of fault kinds, and schedules a random fault or repair at each of `percents`.

@@ -24,7 +24,7 @@ pub(super) const fn nodes(
         may_last: false,
         draws_settings: false,
         hands_over: false,
-        renews_disks: false,
+        loses_disks: false,
         patterns: &[],
         draw,
     }
@@ -46,3 +46,21 @@ pub(super) const fn locks(
 ) -> Scenario {
     Scenario { needs: Needs::Locks, ..nodes(name, summary, 1, draw) }
 }
+
+/// The reason why most implementations do not survive a wiped disk.
+pub(super) const FORGETS_PROMISES: &str =
+    "a node that forgets its promises can make conflicting promises";
+/// The implementations that survive a wiped disk.
+pub(super) const SURVIVE_WIPES: &[&str] = &[
+    "bully",
+    "bully-candidates",
+    "raft",
+    "raft-durable",
+    "dlock",
+    "quorum",
+    "quorum-latest",
+    "quorum-siblings",
+    "quorum-cells",
+    "quorum-regular",
+    "quorum-datacentres",
+];

@@ -3,7 +3,7 @@
 use ::dlock::Config;
 
 use super::raft::election_timeouts;
-use super::{Draws, millis};
+use super::{Draws, TRUSTING_DISKS, millis};
 
 pub(crate) fn vary(draws: Draws<Config>) -> Draws<Config> {
     draws
@@ -16,7 +16,7 @@ pub(crate) fn vary(draws: Draws<Config>) -> Draws<Config> {
         })
         .set("waiter_silence_max", &millis([1_500, 10_000]), Config::with_waiter_silence_max)
         .set("holds_max", &[1, 2], Config::with_holds_max)
-        .set("trusting_disks", &[true], |config, _| config.trusting_disks())
+        .set(TRUSTING_DISKS, &[true], |config, _| config.trusting_disks())
         .limit("waiters_max", &[1, 2], Config::with_waiters_max)
         .limit("textbook_elections", &[true], |config, _| config.with_textbook_elections())
         .limit("snapshot_every", &[2, 5, 12], Config::with_snapshot_every)

@@ -3,7 +3,7 @@
 use ::quorum::{Config, Keyspace, Repair};
 
 use super::tables::SimulatedTables;
-use super::{Draws, millis};
+use super::{Draws, TRUSTING_DISKS, millis};
 
 /// Values of (N, R, W) for which every write quorum intersects every read quorum and every other write quorum.
 const QUORUMS: [(usize, usize, usize); 7] =
@@ -38,7 +38,7 @@ pub(crate) fn vary(draws: Draws<Config>, keyspace: Keyspace) -> Draws<Config> {
         .set("speculative_reads", &[false, true], Config::with_speculative_reads)
         .set("entry_bytes_max", &[2 << 10, 8 << 10], Config::with_entry_bytes_max)
         .set("stale_bytes_max", &[1 << 10, 4 << 10], Config::with_stale_bytes_max)
-        .set("trusting_disks", &[true], |config, _| config.trusting_disks())
+        .set(TRUSTING_DISKS, &[true], |config, _| config.trusting_disks())
         .set("tables", &[1, 2, 3], |config, seed| config.with_tables(SimulatedTables::seeded(seed)))
         .set("memory_max", &[1 << 10, 4 << 10], Config::with_memory_max)
         .limit("timeout", &timeouts, Config::with_timeout)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::raft::{Config, StateMachine};
 
-use super::{Draws, millis};
+use super::{Draws, TRUSTING_DISKS, millis};
 
 /// Returns election timeouts that do not exceed the default, so that the usual availability deadline still applies.
 pub(super) fn election_timeouts() -> [RangeInclusive<Duration>; 2] {
@@ -20,7 +20,7 @@ pub(crate) fn vary<S: StateMachine>(draws: Draws<Config<S>>) -> Draws<Config<S>>
         .set("disk_patience", &[0, 2, 8], Config::with_disk_patience)
         .set("entry_bytes_max", &[16, 64], Config::with_entry_bytes_max)
         .set("chunk_bytes", &[512, 4096], Config::with_chunk_bytes)
-        .set("trusting_disks", &[true], |config, _| config.trusting_disks())
+        .set(TRUSTING_DISKS, &[true], |config, _| config.trusting_disks())
         .limit("pre_vote", &[false], Config::with_pre_vote)
         // Leases require both stickiness and check-quorum.
         .limit("stickiness", &[false], |config, on| config.without_lease().with_stickiness(on))

@@ -249,7 +249,7 @@ impl<P: Pattern> Cluster for InSim<P> {
             _ => {}
         }
         if let Fault::Wipe { .. } | Fault::Rot { .. } = fault {
-            self.natives.iter_mut().for_each(Native::note_lost_disk);
+            self.expect_lost_disks();
         }
         self.sim.inject(fault)?;
         // A restarted or resumed node may have taken a step.
@@ -335,6 +335,10 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
 
     fn start_companion(&mut self, seed: u64) {
         self.natives.extend(P::companion().map(|client| Native::new(client, seed)));
+    }
+
+    fn expect_lost_disks(&mut self) {
+        self.natives.iter_mut().for_each(Native::note_lost_disk);
     }
 
     fn stop_at_steps(&mut self, seed: u64) {
