@@ -22,7 +22,7 @@ pub(crate) struct Counted<'a> {
     pub(crate) reported: Option<Needed>,
 }
 
-/// What a coordinator believes about a replica.
+/// The meaning of a counted reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
     /// The replica has replied to a read or a query.

@@ -220,7 +220,7 @@ fn successive_empty_disks_get_different_incarnations_from_the_same_report() {
 #[test]
 fn rebuild_finishes_although_the_incarnation_changes_while_a_page_is_outstanding() {
     let mut rig = Rig::new(Config::default(), 4);
-    rig.done(n(1), Request::layout(Some(vec![n(1), n(2), n(3)])));
+    rig.request(n(1), Request::layout(Some(vec![n(1), n(2), n(3)])));
     rig.run(Duration::from_secs(2), all);
     assert_eq!(rig.gauge(n(1), "layout"), 2);
     rig.wipe(n(1));
