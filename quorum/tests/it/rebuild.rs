@@ -224,9 +224,13 @@ fn rebuild_finishes_although_the_incarnation_changes_while_a_page_is_outstanding
     rig.run(Duration::from_secs(2), all);
     assert_eq!(rig.gauge(n(1), "layout"), 2);
     rig.wipe(n(1));
-    rig.run(Duration::from_secs(1), dropping(|it| matches!(it.message, Message::Page { .. })));
+    let no_pages = || dropping(|it| matches!(it.message, Message::Page { .. }));
+    rig.run(Duration::from_secs(1), no_pages());
     let incarnation = rig.node(n(1)).incarnation();
     rig.tell(2, Message::Outlived { incarnation });
+    // The request makes the peers learn of the new incarnation.
+    rig.request(n(1), Request::get("key"));
+    rig.run(Duration::from_secs(1), no_pages());
     rig.run(Duration::from_secs(5), all);
     assert_eq!(rig.gauge(n(1), cluster::DISK_REPLACED), 0);
 }
