@@ -88,7 +88,8 @@ impl Reader {
         } else {
             let mut partial = std::mem::take(&mut self.partial);
             partial.extend_from_slice(bytes);
-            let used = self.frames(&partial, each)?;
+            // A refused connection is read until it closes, and its next bytes begin a new period.
+            let used = self.frames(&partial, each).inspect_err(|_| self.period = None)?;
             partial.drain(..used);
             self.partial = partial;
         }
@@ -189,6 +190,19 @@ mod tests {
         }
         assert_eq!((on_frame, reader.partial.len()), (3, 0));
         assert!(reader.partial.capacity() <= KEPT_MAX, "{}", reader.partial.capacity());
+    }
+
+    #[test]
+    fn damaged_frame_ends_its_period() {
+        let (budget, mut bytes) = (Budget::new(1 << 20), Vec::new());
+        let (mut reader, mut each) = (Reader::new(budget.share(), 1000), |_: Frame<'_>| Ok(()));
+        frame::append(Kind::Message, &vec![7u8; 100], 1000, &mut bytes).expect("a frame");
+        reader.take(&bytes[..50], &mut each).expect("a partial frame");
+        reader.check_growth(Instant::now()).expect("a new period");
+        assert!(reader.take(&vec![0; bytes.len() - 50], &mut each).is_err());
+        assert_eq!(reader.deadline(), None);
+        reader.take(&bytes[..1], &mut each).expect("a shorter partial frame");
+        assert_eq!(reader.check_growth(Instant::now()).ok(), Some(Progress::Drained));
     }
 
     #[test]
