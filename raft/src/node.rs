@@ -86,7 +86,7 @@ pub struct Raft<S: StateMachine> {
     pub(crate) ack: Option<Ack>,
     /// Affects only the gauges. `None` until this node has led or received an append.
     pub(crate) readiness_target: Option<ReadinessTarget>,
-    /// The commit index at the time when a leader last contradicted a committed entry. Affects only the reports.
+    /// The commit index at the time when a leader last contradicted a committed entry.
     pub(crate) contradicted_at: Option<LogIndex>,
 
     /// The effects of the input being handled. Empty between inputs.

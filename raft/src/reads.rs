@@ -9,7 +9,7 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::reads::waiting::{Asker, Reads};
 use crate::request::Completed;
-use crate::{Error, LogIndex, ReadLevel, Round, StateMachine};
+use crate::{Error, LogIndex, ReadLevel, Round, StateMachine, WitnessRefusal};
 
 // Starting reads.
 impl<S: StateMachine> Raft<S> {
@@ -60,6 +60,17 @@ impl<S: StateMachine> Raft<S> {
                 self.completed.push(Completed::Readable { request });
                 Ok(())
             }
+        }
+    }
+
+    /// Fails if this node cannot answer queries, because it is a witness or has the log of another cluster.
+    pub(crate) fn serves_queries(&self) -> Result<(), Error> {
+        if self.is_witness() {
+            Err(Error::Witness(WitnessRefusal::NoReplica { node: self.id }))
+        } else if self.is_foreign() {
+            Err(Error::NotLeader { leader: self.leader })
+        } else {
+            Ok(())
         }
     }
 

@@ -104,14 +104,6 @@ impl<S: StateMachine> Raft<S> {
         marked || self.configuration().kind(self.id) == Kind::Witness
     }
 
-    /// Fails if this node is a witness, because a witness cannot answer queries.
-    pub(crate) fn serves_queries(&self) -> Result<(), Error> {
-        match self.is_witness() {
-            true => Err(Error::Witness(WitnessRefusal::NoReplica { node: self.id })),
-            false => Ok(()),
-        }
-    }
-
     /// Returns `true` if this node's disk is empty or has the `kind` that the leader expects. Otherwise reports the
     /// mismatch to the leader.
     pub(crate) fn holds_kind(&mut self, (leader, round): (NodeId, Round), kind: Kind) -> bool {

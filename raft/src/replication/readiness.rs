@@ -45,7 +45,7 @@ impl<S: StateMachine> Raft<S> {
     }
 
     /// Returns `true` if a leader has contradicted this node's log, and no snapshot has replaced the log since.
-    fn is_foreign(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         self.contradicted_at == Some(self.commit)
     }
 

@@ -1,7 +1,7 @@
 //! Tests of the gauges that keep a node unready until an operator may stop the next node.
 
 use cluster::{CATCHING_UP, DISK_REPLACED, Node};
-use raft::{Change, Config, MemberStatus};
+use raft::{Change, Config, Error, MemberStatus, Request};
 
 use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, n};
@@ -89,7 +89,7 @@ fn node_does_not_wait_for_entries_that_a_later_leader_lacks() {
 }
 
 #[test]
-fn node_whose_committed_entries_a_leader_contradicts_is_not_ready_and_acknowledges_nothing() {
+fn node_whose_committed_entries_a_leader_contradicts_is_not_ready_and_serves_nothing() {
     let compacting = || plain().with_snapshot_every(1).with_keep_behind(0);
     let (entry, heartbeat) = (append(5, at(1, 1), &[(5, 0)], 2), append(5, at(5, 2), &[], 2));
     for message in [entry, heartbeat] {
@@ -103,6 +103,8 @@ fn node_whose_committed_entries_a_leader_contradicts_is_not_ready_and_acknowledg
             assert!(!is_ready(&cluster, 2) && cluster.wires.is_empty(), "{message:?}");
             let problem = cluster.node(2).problem().unwrap();
             assert!(problem.contains("as after a lost disk"), "{problem}");
+            let read = cluster.ask(2, Request::ReadLocal(()));
+            assert_eq!(cluster.answer(read), Some(&Err(Error::NotLeader { leader: Some(n(3)) })));
         }
     }
 }
