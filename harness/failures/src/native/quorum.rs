@@ -187,6 +187,16 @@ fn named(level: Level) -> Level {
     }
 }
 
+/// Returns the value that the request `number` writes. Later requests write lower values.
+fn value_of(number: u64) -> Value {
+    Value::from((u64::MAX - number).to_be_bytes().as_slice())
+}
+
+/// The inverse of [`value_of`].
+fn number_of(value: &Value) -> Option<u64> {
+    Some(u64::MAX - u64::from_be_bytes(value.as_bytes().try_into().ok()?))
+}
+
 /// Returns `true` if `node` stores `key` at `version` or later. For a node that is down, inspects its durable records.
 fn holds(sim: &Sim<Replica>, node: NodeId, key: &Key, version: Version) -> bool {
     let is_it = |record: &Record| matches!(record, Record::Stored { key: other, entry } if other == key && entry.version >= version);
@@ -268,10 +278,7 @@ impl StoreClient {
             return broken(format!("{request:?} was answered as a read"));
         };
         let least = known.least(&self.topology, count, promise);
-        // Once a tombstone is dropped, a node with a slow wall clock can write a lower version.
-        let is_forgotten =
-            (version == Version::ZERO || self.has_wall_clocks) && self.may_be_forgotten(key, least);
-        if version < least && !is_forgotten {
+        if version < least && !self.may_replace(key, least, (version, value.as_ref())) {
             return broken(format!(
                 "{request:?} at {level:?} returned {version:?}, {promise:?}, though {least:?} was stored before the request"
             ));
@@ -289,11 +296,22 @@ impl StoreClient {
         Ok(())
     }
 
-    /// Returns `true` if a read may find no entry for `key` although version `stored` was written. This is possible
-    /// after a later deletion, because replicas eventually drop tombstones.
-    fn may_be_forgotten(&self, key: &Key, stored: Version) -> bool {
-        let is_later = |version: Option<Version>| version.is_none_or(|version| version >= stored);
-        self.deletions.values().any(|(other, version)| other == key && is_later(*version))
+    /// Returns `true` if a read of `key` may return the lower `version` with `value`, although `stored` was written.
+    ///
+    /// Replicas eventually drop the tombstone of a later deletion, and then have no entry. With wall clocks, a request
+    /// after that deletion may also write a lower version.
+    fn may_replace(
+        &self,
+        key: &Key,
+        stored: Version,
+        (version, value): (Version, Option<&Value>),
+    ) -> bool {
+        let deletions = self.deletions.iter().filter(|(_, it)| it.0 == *key);
+        let mut later = deletions.clone().filter(|(_, it)| it.1.is_none_or(|it| it >= stored));
+        let Some((&deletion, _)) = later.next() else { return false };
+        let mut same = deletions.filter(|(_, it)| it.1.is_none_or(|it| it == version));
+        let request = value.map_or_else(|| same.next_back().map(|it| *it.0), number_of);
+        version == Version::ZERO || self.has_wall_clocks && request > Some(deletion)
     }
 
     /// Checks the response to a compare-and-set on a cell. At most one write that expects a given version may succeed.
@@ -394,7 +412,7 @@ impl NativeClient<Replica> for StoreClient {
             _ if datacentres > 1 => rng.pick(&LEVELS).copied(),
             _ => Some(Level::Replicas(1 + rng.index(all))),
         };
-        let value = Value::from((u64::MAX - self.number).to_be_bytes().as_slice());
+        let value = value_of(self.number);
         let request = match rng.below(20) {
             // Keep reading every key, so that read repair reaches its replicas.
             _ if self.finishing && self.number.is_multiple_of(2) => {
