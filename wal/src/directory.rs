@@ -1,6 +1,7 @@
 //! The segments in a log's directory: listing them, creating the first one, and removing old ones.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::error::{Failed, Naming as _, OpenError};
@@ -51,19 +52,22 @@ pub(crate) fn first_segment<F: Files>(
     Ok(segment::begin(files, header, None, None, prepare, true)?)
 }
 
-/// Removes `segments` in order, syncing the directory after each. If the job is cancelled, the next open removes the
-/// rest.
+/// Removes `segments` in order, syncing the directory after each. After an error or a cancellation, `segments` has
+/// those whose removal is not durable.
 pub(crate) fn remove<F: Files>(
     files: &mut F,
-    segments: VecDeque<u64>,
+    segments: &mut VecDeque<u64>,
     stop: &AtomicBool,
 ) -> Result<(), Failed> {
-    for name in segments.into_iter().map(segment_name) {
-        if stop.load(Ordering::Relaxed) {
-            break;
+    while let Some(&id) = segments.front().filter(|_| !stop.load(Ordering::Relaxed)) {
+        let name = segment_name(id);
+        match files.remove(&name) {
+            // An earlier attempt has failed to sync the removal.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            other => other.or_failed("remove", &name)?,
         }
-        files.remove(&name).or_failed("remove", &name)?;
         files.sync_dir().or_failed("sync the directory of", &name)?;
+        segments.pop_front();
     }
     Ok(())
 }

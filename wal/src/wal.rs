@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 
 use crate::background::StoppableJob;
 use crate::directory::{first_segment, remove, survey};
@@ -48,7 +49,7 @@ pub struct Wal<F: Files = Os> {
     zeroes: Vec<u8>,
     poison: Option<Poisoned>,
     /// The background job that removes dropped segments.
-    removal: Option<StoppableJob<Result<(), Failed>>>,
+    removal: Option<StoppableJob<VecDeque<u64>>>,
     /// The directory lock. Declared last, so that it is released after all background jobs have stopped.
     _lock: Option<F::Lock>,
 }
@@ -509,8 +510,9 @@ impl<F: Files> Wal<F> {
     /// turned into spares immediately. The rest are removed in the background, because many directory syncs can take
     /// seconds.
     fn drop_segments(&mut self) -> Result<(), Failed> {
-        if let Some(mut removal) = self.removal.take() {
-            removal.wait().unwrap_or(Ok(()))?;
+        // The last job may have failed long ago, so only an error that recurs now fails the log.
+        if let Some(mut rest) = self.removal.take().and_then(|mut removal| removal.wait()) {
+            remove(&mut self.files, &mut rest, &AtomicBool::new(false))?;
         }
         let count = self.older.partition_point(|&(id, _)| id < self.floor);
         let mut old: VecDeque<u64> = self.older.iter().take(count).map(|&(id, _)| id).collect();
@@ -531,9 +533,14 @@ impl<F: Files> Wal<F> {
             old.pop_front();
         }
         let mut dropped = count - old.len();
-        if !old.is_empty()
+        let is_needed = !old.is_empty();
+        let job = move |files: &mut F, stop: &AtomicBool| {
+            let _ = remove(files, &mut old, stop);
+            old
+        };
+        if is_needed
             // If no thread can be spawned, the next compaction removes these segments.
-            && let Ok(removal) = StoppableJob::begin(&mut self.files, |files, stop| remove(files, old, stop))
+            && let Ok(removal) = StoppableJob::begin(&mut self.files, job)
         {
             self.removal = Some(removal);
             dropped = count;

@@ -1,7 +1,7 @@
 //! Tests of the disk space and the I/O that a log uses: preallocation, spares and reads.
 
 use anyhow::Result;
-use wal::{Options, Sequence, segment_name};
+use wal::{Options, Sequence, Trouble, segment_name};
 use wal_model::Step::{Append, Close, Compact, Reopen, RollOver, Sync};
 use wal_model::World;
 
@@ -108,5 +108,22 @@ fn recovery_does_not_read_the_file_again_for_each_batch() -> Result<()> {
     let mut world = World::after(0, options, &[Append(50_000), Sync].repeat(40))?;
     world.step(Reopen)?;
     assert!(world.directory.bytes_read() < 3 * lengths(&world, FIRST)[0] as u64);
+    Ok(())
+}
+
+#[test]
+fn next_compaction_completes_a_background_removal_that_has_failed() -> Result<()> {
+    let mut unnoticed = 0;
+    for number in 1..20 {
+        let mut world = World::after(0, small().spares_max(0), &[Append(8), RollOver].repeat(4))?;
+        let before = world.directory.operations();
+        world.directory.trouble_at(before + number, Trouble::Error);
+        if world.run(&[Compact(0)]).is_ok() && world.directory.operations() >= before + number {
+            unnoticed += 1;
+            world.run(&[Append(8), RollOver, Compact(0)])?;
+            assert_eq!(lengths(&world, "segment").len(), 1, "operation {number}");
+        }
+    }
+    assert!(unnoticed >= 8, "each of the four removals and syncs can fail: {unnoticed}");
     Ok(())
 }
