@@ -40,7 +40,7 @@ pub trait Kernel: Send + Sync {
     fn is_planted(&self, name: &str) -> bool;
 
     /// Starts a thread, and returns its id. The thread does not call `task` if the process ends before its first turn.
-    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> io::Result<usize>;
+    fn spawn(&self, name: &str, task: Box<dyn FnOnce() + Send>) -> io::Result<usize>;
     /// Returns the id of the current thread.
     fn thread_id(&self) -> usize;
     /// Implements [`is_panicking`](crate::thread::is_panicking).

@@ -47,11 +47,14 @@ pub fn spawn<T: Send + 'static>(
     let (result, is_finished) = (Arc::new(Mutex::new(None)), Arc::<AtomicBool>::default());
     let (slot, finish) = (Arc::clone(&result), Finish(Arc::clone(&is_finished)));
     let id = kernel
-        .spawn(Box::new(move || {
-            let _finish = finish;
-            let outcome = catch_unwind(AssertUnwindSafe(task));
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
-        }))
+        .spawn(
+            name,
+            Box::new(move || {
+                let _finish = finish;
+                let outcome = catch_unwind(AssertUnwindSafe(task));
+                *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+            }),
+        )
         .map_err(advise)?;
     let take_result = Box::new(move || {
         let outcome = result.lock().unwrap_or_else(PoisonError::into_inner).take();

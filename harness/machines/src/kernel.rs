@@ -53,9 +53,9 @@ impl Calls {
     }
 
     /// Starts a thread of this process, and returns its id.
-    pub(crate) fn start(&self, task: Box<dyn FnOnce() + Send>) -> usize {
+    pub(crate) fn start(&self, name: &str, task: Box<dyn FnOnce() + Send>) -> usize {
         let start = self.thread(task);
-        self.shared.lock().add_thread(self.pid, start)
+        self.shared.lock().add_thread(self.pid, name, start)
     }
 
     /// Locks the state for a system call, which fails if the process has ended.
@@ -142,9 +142,9 @@ impl Kernel for Calls {
         self.shared.lock().state.planted.as_deref() == Some(name)
     }
 
-    fn spawn(&self, task: Box<dyn FnOnce() + Send>) -> io::Result<usize> {
+    fn spawn(&self, name: &str, task: Box<dyn FnOnce() + Send>) -> io::Result<usize> {
         self.risk(&[Trouble::Threads])?;
-        Ok(self.start(task))
+        Ok(self.start(name, task))
     }
 
     fn thread_id(&self) -> usize {

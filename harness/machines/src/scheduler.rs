@@ -56,6 +56,7 @@ pub(crate) struct Inner {
 
 struct Thread {
     pid: Pid,
+    name: String,
     /// Has a further owner for each [`Killed`] of this thread that has not been dropped.
     kills: Arc<()>,
     timer: Option<(u64, usize)>,
@@ -67,8 +68,8 @@ enum Timer {
 }
 
 impl Thread {
-    fn new(pid: Pid) -> Self {
-        Self { pid, kills: Arc::default(), timer: None }
+    fn new(pid: Pid, name: &str) -> Self {
+        Self { pid, name: name.to_owned(), kills: Arc::default(), timer: None }
     }
 }
 
@@ -85,7 +86,7 @@ impl Shared {
         let mut rng = Rng::from_seed(seed);
         let inner = Inner {
             state: State::new(&mut rng),
-            threads: BTreeMap::from([(0, Thread::new(0))]),
+            threads: BTreeMap::from([(0, Thread::new(0, "main"))]),
             waiting: Vec::new(),
             ready: Vec::new(),
             timers: BTreeMap::new(),
@@ -203,9 +204,9 @@ impl Inner {
     }
 
     /// Registers a thread that is ready to run.
-    pub(crate) fn add_thread(&mut self, pid: Pid, start: Start) -> Tid {
+    pub(crate) fn add_thread(&mut self, pid: Pid, name: &str, start: Start) -> Tid {
         let tid = self.number();
-        self.threads.insert(tid, Thread::new(pid));
+        self.threads.insert(tid, Thread::new(pid, name));
         self.unstarted.insert(tid, start);
         self.ready.push(tid);
         tid
@@ -223,8 +224,9 @@ impl Inner {
         self.threads.len()
     }
 
-    pub(crate) fn threads_of(&self, pid: Pid) -> usize {
-        self.threads.values().filter(|thread| thread.pid == pid).count()
+    /// Returns the names of the threads of `pid`.
+    pub(crate) fn threads_of(&self, pid: Pid) -> impl Iterator<Item = &str> {
+        self.threads.values().filter(move |it| it.pid == pid).map(|it| it.name.as_str())
     }
 
     /// Ends a process. Its threads unwind in their next turns.

@@ -209,7 +209,7 @@ impl World {
         let response = Arc::new(OnceLock::new());
         let (written, awaited) = (Arc::clone(&response), Arc::clone(&response));
         Calls { shared: Arc::clone(&self.0), pid }
-            .start(Box::new(move || drop(written.set(respond(request)))));
+            .start("request", Box::new(move || drop(written.set(respond(request)))));
         self.0.wait(0, Box::new(move || awaited.get().is_some()), timeout);
         response.get().cloned()
     }
@@ -255,10 +255,13 @@ impl Machine {
             pid: self.shared.lock().add_process(process),
         };
         let own = calls.clone();
-        calls.start(Box::new(move || {
-            let code = catch_unwind(AssertUnwindSafe(main)).unwrap_or(PANICKED);
-            own.shared.lock().end(own.pid, Exit::Code(code));
-        }));
+        calls.start(
+            "main",
+            Box::new(move || {
+                let code = catch_unwind(AssertUnwindSafe(main)).unwrap_or(PANICKED);
+                own.shared.lock().end(own.pid, Exit::Code(code));
+            }),
+        );
         Process(calls)
     }
 
@@ -370,7 +373,12 @@ impl Process {
         let own = inner.state.opened.values().filter(|it| it.0 == self.0.pid);
         let (network, files): (Vec<_>, Vec<_>) =
             own.partition(|it| matches!(it.1, Opened::Network));
-        [inner.threads_of(self.0.pid), files.len(), network.len()]
+        [inner.threads_of(self.0.pid).count(), files.len(), network.len()]
+    }
+
+    /// Returns the names of the threads, oldest first.
+    pub fn threads(&self) -> Vec<String> {
+        self.0.shared.lock().threads_of(self.0.pid).map(str::to_owned).collect()
     }
 
     /// Waits for at most `timeout` until the process ends.

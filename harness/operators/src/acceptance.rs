@@ -142,7 +142,9 @@ pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng, has_bug: bool) -> Result<(
     let mut safeguards = safeguards::tests(site);
     rng.clone().fork(1).shuffle(&mut safeguards);
     safeguards.truncate(if has_bug { 0 } else { SAFEGUARDS });
-    let mut tester = Tester { site: Arc::clone(site), rng };
+    let settle_timeout =
+        if site.program == Program::Quorum { STORE_SETTLE_TIMEOUT } else { SETTLE_TIMEOUT };
+    let mut tester = Tester { site: Arc::clone(site), rng, settle_timeout };
     [IDLE].into_iter().chain(drawn).chain([IDLE]).chain(safeguards).try_for_each(|(rule, test)| {
         test(&mut tester).map_err(|error| Failure::new(rule, format!("{error:#}")))
     })
@@ -152,6 +154,8 @@ pub(crate) fn perform(site: &Arc<Site>, mut rng: Rng, has_bug: bool) -> Result<(
 struct Tester {
     site: Arc<Site>,
     rng: Rng,
+    /// The time that background work may take.
+    settle_timeout: Duration,
 }
 
 impl Tester {
@@ -193,15 +197,10 @@ impl Tester {
 
     /// Repeats `check` until it succeeds, for as long as background work may take.
     fn eventually<T>(&self, mut check: impl FnMut() -> Outcome<T>) -> Outcome<T> {
-        let timeout = if self.site.program == Program::Quorum {
-            STORE_SETTLE_TIMEOUT
-        } else {
-            SETTLE_TIMEOUT
-        };
         let start = self.site.world.elapsed();
         loop {
             match (check(), self.site.world.elapsed() - start) {
-                (Err(_), waited) if waited < timeout => sleep(GLANCE + waited / 4),
+                (Err(_), waited) if waited < self.settle_timeout => sleep(GLANCE + waited / 4),
                 (result, _) => return result,
             }
         }

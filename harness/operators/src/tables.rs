@@ -111,10 +111,14 @@ impl Table for Journaled {
         lock(&self.0).pending.is_empty()
     }
 
-    /// Does the work of a background thread, which falls behind at random.
+    /// Reports a failure, and does the work of a background thread, which falls behind at random.
     fn check(&self) {
+        let contents = &mut *lock(&self.0);
+        if let Err(error) = contents.journal.check() {
+            fail_node(error.to_string());
+        }
         if platform::random().is_multiple_of(4) {
-            lock(&self.0).flush();
+            contents.flush();
         }
     }
 

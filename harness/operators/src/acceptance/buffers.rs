@@ -20,6 +20,10 @@ const READS: u64 = 4;
 /// The time within which the clients connect.
 const PREPARATION: Duration = Duration::from_secs(4);
 
+/// The time that a snapshot with the large value may take. With the small limits of a simulation, a node may write only
+/// 256 bytes per sync, and a sync may take 8 ms.
+const SNAPSHOT_TIME: Duration = Duration::from_millis(8 * (1 << 20) / 256);
+
 fn connect(site: &Site) -> Outcome<Entries> {
     Ok(Entries::connect_to(CLUSTER, &site.contacts(0), site.tls()?, 40 * SECOND)?)
 }
@@ -27,6 +31,7 @@ fn connect(site: &Site) -> Outcome<Entries> {
 /// Lets clients request more than the leader may buffer. It must disconnect just enough of them, and serve new ones.
 pub(super) fn check(tester: &mut Tester) -> Outcome {
     let hosts = Vec::from_iter(tester.site.members().into_values());
+    tester.settle_timeout += SNAPSHOT_TIME;
     with_options(tester, &hosts, "--buffer-max 128", |tester| {
         let (site, (_, leader)) = (tester.site.clone(), tester.leader()?);
         // On the slowest links, this value takes several election timeouts to reach a follower.
@@ -47,7 +52,9 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
         drop(hung);
         tester.eventually(|| same("the buffered MiB", metric("waiting_bytes") >> 20, 0))?;
         tester.apply(|site, _| Ok(connect(site)?.set("wide", &[])?))
-    })
+    })?;
+    tester.settle_timeout -= SNAPSHOT_TIME;
+    Ok(())
 }
 
 /// Starts the clients. The `leader` is paused while they send their requests, so that they read no response.

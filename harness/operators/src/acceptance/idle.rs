@@ -77,12 +77,15 @@ fn check_resources(tester: &Tester, nodes: &[Node]) -> Outcome {
         let held = site.host(node.host, |it| it.process.as_ref().map(Process::resources));
         held.map(|[threads, files, sockets]| (threads, files, compares_sockets.then_some(sockets)))
     };
+    let threads =
+        |node: &Node| site.host(node.host, |it| it.process.as_ref().map(Process::threads));
     nodes.iter().try_for_each(|node| {
         same(
             format_args!("the threads, files and sockets of n{}", node.id),
             held(node),
             held(&nodes[0]),
         )
+        .with_context(|| format!("{:?} and {:?}", threads(node), threads(&nodes[0])))
     })
 }
 

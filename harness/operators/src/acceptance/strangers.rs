@@ -82,7 +82,8 @@ pub(super) fn check_crowd(tester: &mut Tester) -> Outcome {
     let address = SocketAddr::new(site.machine(host).ip(), site.host(host, |it| it.port));
     let (surplus, code) = (tester.rng.index(8) + 1, tester.status_code());
     site.note(format_args!("# a crowd of strangers connects to db-{host}"));
-    sleep(SECOND);
+    // The connection of a former member counts as a stranger until its refusal has timed out.
+    sleep(Limits::default().greeting_timeout + SECOND);
     let refusals = || site.metric(host, "cluster_net_refused_full").unwrap_or(0);
     let (before, is_complete) = (refusals(), Arc::new(AtomicBool::new(false)));
     let completes = Arc::clone(&is_complete);
