@@ -46,6 +46,7 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (is_raft, ("an empty initial voter founds a cluster", founding::check_sole_founder)),
         (!is_bully, ("a new node takes over a typing error", lists::check_join)),
         (!is_bully, ("a typing error outlasts its correction", lists::check_correction)),
+        (true, ("a running node is moved by mistake", lists::check_mistyped_move)),
         (true, ("an edited address is handled wrongly", lists::check_own_address)),
         (!is_bully, ("new addresses beside `--join` are ignored", lists::check_move_of_all)),
         (is_bully, ("an edit of the voters is handled wrongly", voters::check_edits)),

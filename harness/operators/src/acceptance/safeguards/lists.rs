@@ -138,3 +138,27 @@ pub(super) fn check_move_of_all(tester: &mut Tester) -> Outcome {
     members.iter().try_for_each(|it| expect_right_roster(tester, it.1))?;
     tester.await_health()
 }
+
+/// Moves a running node instead of the lost one, before and after the replacement has started.
+pub(super) fn check_mistyped_move(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let [(lost, host), (running, there), ..] = members[..] else { bail!("too few members") };
+    let refuse = |cause: &str| {
+        let (command, cause) =
+            (format!("members move {running}=db-99:7001"), format!("n{lost} {cause}"));
+        tester.expect(&command, site.program.negative_code(), &[&cause, "check the id"])?;
+        same("the roster", crate::health::roster(&site, there), site.wanted_roster())
+    };
+    tester.kill(host);
+    refuse("is not")?;
+    // With `--nodes`, such a replacement counts only after its renewal.
+    if site.program.has_log() {
+        site.empty(host);
+        tester.start_listed(&[(lost, host)]);
+        tester.eventually(|| {
+            same("the gauge", site.metric(host, "cluster_disk_replaced"), Some(1))
+        })?;
+        refuse("has a new disk")?;
+    }
+    Ok(())
+}
