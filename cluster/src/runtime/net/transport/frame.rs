@@ -15,7 +15,7 @@ pub(crate) const MAGIC: [u8; 2] = [0xC7, 0x5E];
 /// The size of the header, in bytes.
 pub(crate) const HEADER: usize = 16;
 /// The start of the text of each refusal that a damaged frame causes. Earlier releases use the same words.
-const A_FRAME: &str = "a frame ";
+pub(super) const A_FRAME: &str = "a frame ";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]

@@ -18,6 +18,7 @@ use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnec
 
 use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
+use super::frame::A_FRAME;
 use crate::net::id::ClusterId;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::{InvalidConfig, NodeId};
@@ -234,6 +235,12 @@ fn refusal(error: Error) -> Refused {
             | AlertDescription::UnknownCA
             | AlertDescription::UnsupportedCertificate,
         ) => Reason::Certificate,
+        // A record was damaged in transit, so another connection may succeed.
+        Error::DecryptError
+        | Error::PeerSentOversizedRecord
+        | Error::AlertReceived(AlertDescription::BadRecordMac | AlertDescription::RecordOverflow) => {
+            return Refused::new(Reason::Garbled, format!("{A_FRAME}was damaged in transit: {error}"));
+        }
         // Any other error means that the remote side does not use TLS, or uses an incompatible version.
         _ => Reason::Foreign,
     };
