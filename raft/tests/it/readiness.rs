@@ -104,7 +104,8 @@ fn node_whose_committed_entries_a_leader_contradicts_is_not_ready_and_serves_not
             let problem = cluster.node(2).problem().unwrap();
             assert!(problem.contains("as after a lost disk"), "{problem}");
             let read = cluster.ask(2, Request::ReadLocal(()));
-            assert_eq!(cluster.answer(read), Some(&Err(Error::NotLeader { leader: Some(n(3)) })));
+            let refusal = cluster.answer(read).and_then(|it| it.as_ref().err());
+            assert_eq!(refusal, Some(&Error::NotLeader { leader: Some(n(3)) }));
         }
     }
 }
