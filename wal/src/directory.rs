@@ -53,7 +53,7 @@ pub(crate) fn first_segment<F: Files>(
 }
 
 /// Removes `segments` in order, syncing the directory after each. After an error or a cancellation, `segments` has
-/// those whose removal is not durable.
+/// those whose removal is not durable. The next compaction or the next open removes them.
 pub(crate) fn remove<F: Files>(
     files: &mut F,
     segments: &mut VecDeque<u64>,
