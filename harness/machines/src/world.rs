@@ -217,6 +217,9 @@ impl World {
     fn finish<T>(&self, output: T) -> Result<Run<T>, Stuck> {
         let (elapsed, count) = (self.elapsed(), self.0.lock().state.processes.len());
         (1..count).for_each(|pid| self.0.lock().end(pid, Exit::Killed));
+        // A static variable of the controlling process may own a thread, which ends with it.
+        let globals = std::mem::take(&mut self.0.lock().state.processes[0].globals);
+        drop(globals);
         while self.0.lock().thread_count() > 1 {
             if self.elapsed() > elapsed + UNWINDING_MAX {
                 return Err(Stuck);

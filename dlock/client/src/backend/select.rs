@@ -30,6 +30,7 @@ pub fn open_engine(
 ) -> Call<Arc<dyn Engine>> {
     let (url, deadline) = (Url::parse(url), task::after(options.timeout.unwrap_or_default()));
     Call::run(async move {
+        task::start_timer()?;
         // The deadline does not cancel an attempt, which the URL or a credential plugin may give more time.
         loop {
             match attempt(url.clone()?, &options, cluster).await {

@@ -2,6 +2,7 @@
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -10,12 +11,23 @@ use platform::process::Global;
 pub(crate) use platform::random as random_id;
 pub(crate) use platform::sync::lock as locked;
 
-use super::error::Error;
+use super::error::{Error, ErrorKind};
 
 /// The time after which the built-in backends abandon a single request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-static TIMER: Global<TimerThread> = Global::new(TimerThread::start);
+static TIMER: Global<OnceLock<TimerThread>> = Global::new(OnceLock::new);
+
+/// Starts the timer thread of this process, unless it runs. Otherwise the first timeout starts it, and panics if that fails.
+pub(super) fn start_timer() -> Result<(), Error> {
+    if TIMER.with(|it| it.get().is_none()) {
+        let failed =
+            |why| Error::new(ErrorKind::Unavailable, format_args!("cannot start a thread: {why}"));
+        let timer = TimerThread::try_start().map_err(failed)?;
+        TIMER.with(|it| drop(it.set(timer)));
+    }
+    Ok(())
+}
 
 /// Returns the instant `span` from now, but at most a century from now.
 pub(crate) fn after(span: Duration) -> Instant {
@@ -38,7 +50,9 @@ pub(crate) async fn timeout_at<T>(deadline: Instant, future: impl Future<Output 
         Poll::Pending if platform::now() >= deadline => Poll::Ready(None),
         Poll::Pending => {
             alarm.get_or_insert_with(|| {
-                TIMER.with(|it| it.wake_at(deadline, context.waker().clone()))
+                TIMER.with(|it| {
+                    it.get_or_init(TimerThread::start).wake_at(deadline, context.waker().clone())
+                })
             });
             Poll::Pending
         }
