@@ -67,6 +67,18 @@ fn connect_process() {
     );
 }
 
+/// Connects without a free file descriptor, and again with some.
+#[cfg(feature = "redis")]
+#[test]
+fn exhausted_process() {
+    let Some(url) = child_url() else { return };
+    let files = Vec::from_iter(std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()));
+    crate::support::fails(dlock::connect(&url), ErrorKind::Unavailable, "Too many open files");
+    drop(files);
+    ok(ok(connect(&url).lock("a")).release());
+    report("recovered");
+}
+
 /// Asserts that [`connect_process`] reports `text` in an environment with `variables`.
 #[cfg(any(feature = "postgres", feature = "kubernetes"))]
 #[track_caller]

@@ -32,6 +32,14 @@ fn excludes_clients_of_the_previous_release() {
 }
 
 #[test]
+fn client_recovers_from_a_lack_of_file_descriptors() {
+    let Some(redis) = volatile("") else { return };
+    let limited = ["sh", "-c", r#"ulimit -n 64; exec "$@""#, "sh"];
+    let output = processes::child(&limited, "processes::exhausted_process", &redis.url()).output();
+    assert_eq!(String::from_utf8(output.unwrap().stderr).unwrap(), "recovered\n");
+}
+
+#[test]
 fn jobs_run_exactly_once() {
     let Some(mut redis) = or_skip(Redis::start("")) else { return };
     scheduler::jobs_run_exactly_once(&redis.url(), || redis.server.restart().unwrap());

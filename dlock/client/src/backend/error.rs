@@ -53,6 +53,11 @@ impl Error {
         Self::new(ErrorKind::Lost, format_args!("the lock is no longer held: {reason}"))
     }
 
+    /// Creates the error for a background thread that could not start.
+    pub(super) fn no_thread(cause: impl Display) -> Self {
+        Self::new(ErrorKind::Unavailable, format_args!("cannot start a background thread: {cause}"))
+    }
+
     /// Creates a transient error after which the connection stays in use.
     pub(super) fn try_again(message: impl Display) -> Self {
         Self { keeps_connection: true, ..Self::new(ErrorKind::Unavailable, message) }

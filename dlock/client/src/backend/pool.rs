@@ -7,11 +7,13 @@
 //! failovers: one failure closes all idle connections, and the next success wakes the waiters.
 
 use std::fmt::Display;
+use std::future::pending;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, unconstrained};
 use tokio::time::{sleep, timeout};
@@ -25,11 +27,32 @@ use super::task::{REQUEST_TIMEOUT, locked};
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(5);
 pub(super) const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(250);
 
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(1).thread_name("dlock-io").enable_all();
-    builder.build().expect("a thread can be started")
-});
+/// Returns the private runtime, which the first successful call starts.
+fn runtime() -> Result<Handle, Error> {
+    static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
+    let mut runtime = locked(&RUNTIME);
+    let handle = match &*runtime {
+        Some(handle) => handle,
+        None => runtime.insert(start_runtime().map_err(Error::no_thread)?),
+    };
+    Ok(handle.clone())
+}
+
+/// Starts a runtime on a thread of ours, because tokio panics if it cannot start a worker.
+fn start_runtime() -> io::Result<Handle> {
+    let runtime = Arc::new(Builder::new_current_thread().enable_all().build()?);
+    let own = Arc::clone(&runtime);
+    if let Err(error) =
+        platform::thread::spawn::<()>("dlock-io", Box::new(move || own.block_on(pending())))
+    {
+        // Dropping the runtime would panic inside an async task.
+        if let Some(runtime) = Arc::into_inner(runtime) {
+            runtime.shutdown_background();
+        }
+        return Err(error);
+    }
+    Ok(runtime.handle().clone())
+}
 
 /// Opens connections to one engine. `Display` names the engine and its address, without credentials.
 pub(super) trait Connector: Display + Send + Sync + 'static {
@@ -156,7 +179,7 @@ pub(super) struct Background(JoinHandle<()>);
 
 impl Background {
     pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(RUNTIME.spawn(task))
+        Self(runtime().expect("the first request has started the runtime").spawn(task))
     }
 }
 
@@ -197,7 +220,7 @@ pub(super) async fn on_runtime<T: Send + 'static>(
     task: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
     // The calling thread may have used up its tokio budget, and a call is polled again without yielding to tokio.
-    unconstrained(RUNTIME.spawn(task))
+    unconstrained(runtime()?.spawn(task))
         .await
         .unwrap_or_else(|panic| Err(Error::new(ErrorKind::Engine, panic)))
 }

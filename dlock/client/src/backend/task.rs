@@ -11,7 +11,7 @@ use platform::process::Global;
 pub(crate) use platform::random as random_id;
 pub(crate) use platform::sync::lock as locked;
 
-use super::error::{Error, ErrorKind};
+use super::error::Error;
 
 /// The time after which the built-in backends abandon a single request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,9 +21,7 @@ static TIMER: Global<OnceLock<TimerThread>> = Global::new(OnceLock::new);
 /// Starts the timer thread of this process, unless it runs. Otherwise the first timeout starts it, and panics if that fails.
 pub(super) fn start_timer() -> Result<(), Error> {
     if TIMER.with(|it| it.get().is_none()) {
-        let failed =
-            |why| Error::new(ErrorKind::Unavailable, format_args!("cannot start a thread: {why}"));
-        let timer = TimerThread::try_start().map_err(failed)?;
+        let timer = TimerThread::try_start().map_err(Error::no_thread)?;
         TIMER.with(|it| drop(it.set(timer)));
     }
     Ok(())
