@@ -32,6 +32,10 @@ impl<F: Files> Recovery<'_, F> {
                 wipe_out(self.files, &active, stop.at, wipe)?;
             }
         }
+        if stop.last.kind == Kind::Gap {
+            // The repair has not finished. After a failed sync, its zeroes exist only in the page cache.
+            wipe_out(self.files, &active, stop.at, active.prepared.max(stop.at))?;
+        }
         self.seal_previous(headers, stops)?;
         if !self.options.planted.is(Mutant::TrustsPageCache) {
             self.write_again(&active, stop)?;
@@ -101,7 +105,9 @@ impl<F: Files> Recovery<'_, F> {
         let (header, stop) = (&headers[kept - 1], &stops[kept - 1]);
         let lost_from = self.expected;
         let mut active = self.activate(header, stop)?;
-        let (mut last, mut end) = (self.expected.prev(), stop.at + GAP_LEN);
+        // The mark below must not follow the gap frame directly, or it would prove a gap whose sync has failed.
+        let mut end = stop.at + GAP_LEN + u64::from(header.align);
+        let mut last = self.expected.prev();
         let mut unreadable = None;
         for &id in ids.iter().filter(|&&id| id >= header.segment) {
             let here = id == header.segment;
@@ -129,6 +135,8 @@ impl<F: Files> Recovery<'_, F> {
         }
         let body = lost_from.get().to_le_bytes();
         write_frame(self.files, &mut active, Kind::Gap, self.expected, self.floor, &body)?;
+        // An interrupted repair may have removed a segment without a sync.
+        self.files.sync_dir().or_failed("sync the directory of", &active.name)?;
         for &id in ids.iter().rev().filter(|&&id| id > header.segment) {
             let name = segment_name(id);
             self.files.remove(&name).or_failed("remove", &name)?;

@@ -464,3 +464,41 @@ fn inconsistent_fields_are_rejected_despite_a_valid_checksum() -> Result<()> {
     }
     Ok(())
 }
+
+/// A failed sync leaves its pages readable, so the second repair sees writes that are not on the disk.
+#[test]
+fn records_after_a_repeated_repair_survive_a_power_loss() {
+    let damages: [fn(&SimDirectory); 3] = [
+        |directory| damage_second(directory, |bytes| bytes[80] ^= 1),
+        |directory| (3..6).for_each(|id| directory.take(&format!("segment-{id:020}"))),
+        // The discarded frames extend beyond the page of the gap.
+        |directory| {
+            let long = batches(&one_segment(&small()), 60).expect("a log").directory;
+            directory.names().iter().for_each(|name| directory.take(name));
+            directory.put(FIRST, &long.contents(FIRST).expect("the file exists"));
+            edit(directory, FIRST, |bytes| bytes[BATCHES + frame(100) + 80] ^= 1);
+        },
+    ];
+    let options = one_segment(&small());
+    let truncate = options.clone().on_corruption(OnCorruption::Truncate);
+    for (damage, trouble) in
+        damages.into_iter().flat_map(|it| [(it, Trouble::Error), (it, Trouble::Crash)])
+    {
+        for (number, seed) in (1..60).flat_map(|number| (0..8).map(move |seed| (number, seed))) {
+            let message = format!("{trouble:?} at {number}, seed {seed}");
+            let directory = segments(seed).expect("a log").directory;
+            damage(&directory);
+            directory.trouble_at(directory.operations() + number, trouble);
+            drop(read(&directory, &truncate));
+            directory.restart(Restart::Process);
+            let (mut wal, _, kept) = read(&directory, &truncate).expect(&message);
+            let count = [0, 8][seed as usize % 2];
+            (0..count).for_each(|_| _ = wal.append(&[7; 100]).expect("it is appended"));
+            wal.sync().expect("it is synced");
+            directory.restart(Restart::Power);
+            drop(wal);
+            let (_, _, records) = read(&directory, &options).expect(&message);
+            assert_eq!(records.len(), kept.len() + count, "{message}");
+        }
+    }
+}
