@@ -203,11 +203,22 @@ impl Bully {
 
     /// Ends the leadership, if any, and releases the voters. Neither this node nor a client acts in that epoch again.
     pub(super) fn end_leadership(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
+        self.leave_office(true, now, out);
+    }
+
+    /// Ends the leadership, if any, while a client may still act in that epoch. The voters stay bound.
+    pub(super) fn drop_leadership(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
+        self.leave_office(false, now, out);
+    }
+
+    fn leave_office(&mut self, releases: bool, now: Timestamp, out: &mut EffectsOf<Self>) {
         let Some(Leadership { epoch, exit, .. }) = self.leadership.take() else { return };
         let Retirement { successor, resignations } = exit.unwrap_or_default();
-        self.released = Some((self.id, epoch));
         out.emit(Event::SteppedDown { epoch });
-        self.tell_all(Message::Release { epoch, successor }, out);
+        if releases {
+            self.released = Some((self.id, epoch));
+            self.tell_all(Message::Release { epoch, successor }, out);
+        }
         self.stand_at = if !resignations.is_empty() {
             self.rest_until = now + self.config.timeout() * REST_TIMEOUTS;
             self.rest_until

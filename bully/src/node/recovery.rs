@@ -35,7 +35,7 @@ impl Bully {
         if !matches!(self.memory, Memory::Blank) || !self.config.is_guarded() {
             return;
         }
-        self.end_leadership(now, out);
+        self.drop_leadership(now, out);
         self.drop_campaign(out);
         self.leader = None;
         self.await_all(now);

@@ -184,3 +184,13 @@ fn node_on_a_replaced_disk_asks_until_all_have_replied_and_then_waits_for_a_time
         assert_eq!(solo.node.problem(), None);
     }
 }
+
+/// A client may still act on the lease.
+#[test]
+fn leader_that_learns_of_its_replaced_disk_does_not_release_the_voters() {
+    let mut solo = Solo::leader();
+    solo.node.on_disk_replaced(now(solo.now), &mut solo.out);
+    let messages = sent(&solo.turn(Input::Timer));
+    assert!(!solo.acts() && !messages.is_empty());
+    assert!(messages.iter().all(|it| matches!(it.1, Message::Canvass { .. })), "{messages:?}");
+}
