@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use dlock::client::ErrorKind;
-use dlock::reentrant::{LockError, Lost};
+use dlock::reentrant::{Lease, LockError, Lost};
 use dlock::{Error, FencingToken};
 
 /// The reason for a loss that the lock service has not confirmed.
@@ -15,6 +15,8 @@ pub(crate) enum Hold {
     Cluster {
         guard: dlock::reentrant::Guard,
         margin: Duration,
+        /// Renews the lease, also after it has run out locally.
+        renew: Box<dyn FnOnce() -> Result<Lease, LockError> + Send>,
     },
     Backend(dlock::client::Guard),
 }
@@ -39,7 +41,7 @@ impl Hold {
     /// Returns the end of the lease, or the reason why the lock is lost.
     pub(crate) fn valid_until(&self) -> anyhow::Result<Instant> {
         match self {
-            Self::Cluster { guard, margin } => {
+            Self::Cluster { guard, margin, .. } => {
                 let end = guard.lease().map_err(|lost| lost.why)?.valid_until.checked_sub(*margin);
                 end.filter(|&end| platform::now() < end).context(NOT_RENEWED)
             }
@@ -49,17 +51,24 @@ impl Hold {
 
     pub(crate) fn release(self) -> Release {
         match self {
-            Self::Cluster { guard, .. } => match (guard.lease(), guard.release().wait()) {
-                // A successful release proves that no other owner has held the lock in the meantime.
-                (Ok(_) | Err(Lost { is_certain: false, .. }), Ok(())) => Release::Confirmed,
-                // The lease cannot have expired, so the lock was taken away, for example by a recovery.
-                (
-                    Ok(lease),
-                    Err(LockError::Refused(Error::NotHolder | Error::StaleToken { .. })),
-                ) if platform::now() < lease.valid_until => Release::Lost,
-                (Ok(_), Err(error)) => Release::Failed(error.into()),
-                (Err(_), _) => Release::Lost,
-            },
+            Self::Cluster { guard, renew, .. } => {
+                let lease = match guard.lease() {
+                    // Only a renewal proves that no other owner has held the lock. A repeated release succeeds anyway.
+                    Err(Lost { is_certain: false, .. }) => renew().ok(),
+                    lease => lease.ok(),
+                };
+                let Some(lease) = lease else { return Release::Lost };
+                match guard.release().wait() {
+                    Ok(()) => Release::Confirmed,
+                    // The lease cannot have expired, so the lock was taken away, for example by a recovery.
+                    Err(LockError::Refused(Error::NotHolder | Error::StaleToken { .. }))
+                        if platform::now() < lease.valid_until =>
+                    {
+                        Release::Lost
+                    }
+                    Err(error) => Release::Failed(error.into()),
+                }
+            }
             Self::Backend(guard) => match guard.release().wait() {
                 Ok(()) => Release::Confirmed,
                 Err(error) if error.kind() == ErrorKind::Lost => Release::Lost,

@@ -156,7 +156,10 @@ impl Lock {
                 // Killing the job takes time, and must be complete before the next holder starts.
                 let margin = if self.end_when_lost { ttl / 10 } else { Duration::ZERO };
                 Call::run(async move {
-                    Ok(Hold::Cluster { guard: locks.keep(lease.await?, ttl), margin })
+                    let lease = lease.await?;
+                    let guard = locks.keep(lease.clone(), ttl);
+                    let renew = Box::new(move || locks.renew(&lease, Some(ttl)).wait());
+                    Ok(Hold::Cluster { guard, margin, renew })
                 })
             }
         }
@@ -209,8 +212,11 @@ impl Lock {
         }
         let token = hold.token().get().to_string();
         let variables = [("DLOCK_RESOURCE", self.exec.resource.as_str()), ("DLOCK_TOKEN", &token)];
+        // The reply may have been delayed, or this process may have been paused.
+        let expired =
+            || format!("the lease of {} ended before the command could start", self.exec.resource);
         let kill_at =
-            self.end_when_lost.then(|| hold.valid_until().unwrap_or_else(|_| Instant::now()));
+            Some(hold.valid_until().with_context(expired)?).filter(|_| self.end_when_lost);
         let mut job = Job::start(&self.exec.command, &variables, self.exec.grace, local, kill_at)?;
         let (mut was_lost, mut is_killed) = (false, false);
         loop {
