@@ -394,6 +394,10 @@ impl Router {
             Message::Noted { heard, .. } if heard > env.incarnation => env.on_outlived(heard),
             Message::Noted { layouts, .. }
                 if rebuilder.note_dissent(env, from, layouts.as_deref()) => {}
+            // The peer may hold keys that have moved away and been deleted. It is asked again at the next probe.
+            Message::Noted { is_whole: true, layouts: Some(theirs), .. }
+                if !theirs.is_tentative()
+                    && theirs.current.number() < env.layouts.current.number() => {}
             Message::Noted { incarnation, is_whole, layouts, .. } => {
                 let is_news = |it: &Layouts| match env.is_recorded {
                     true => it.stage() > env.layouts.stage(),
@@ -481,6 +485,9 @@ impl Router {
         self.coordinator.end_answered(env, &self.replica, &mut self.layout);
         self.proposer().cancel(&Key::of_outcome(env.layouts.newest()));
         let over = env.layouts.current.number() + 1..=layouts.current.number();
+        if !over.is_empty() {
+            self.rebuilder.start_over(env);
+        }
         let persisted = env.use_layouts(layouts, placement);
         self.update_peers(env);
         for key in over.flat_map(|number| [Key::of_layout(number), Key::of_outcome(number)]) {

@@ -113,7 +113,7 @@ pub enum Message {
         /// Each key with its entry and the ballot that the sender has promised for it, or zero. The last item may be
         /// another node's key with version zero, which only marks the end of the page.
         entries: Vec<(Key, Entry, Version)>,
-        /// Whether this is the last page.
+        /// Whether this is the last page. Any other page without entries means that the sender is rebuilding too.
         is_last: bool,
         /// The summary that replaces the tombstones that the sender has dropped.
         collected: Collected,

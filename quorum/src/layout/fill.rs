@@ -133,7 +133,7 @@ impl LayoutManager {
             None if env.is_whole() => {
                 replica.page(env, after, |key| env.keeps(key) && env.places(key, from))
             }
-            None => (Vec::new(), true),
+            None => (Vec::new(), false),
             Some(_) if is_next && env.is_whole() => replica.page(env, after, |key| {
                 let is_held = env.placement.current().replicas(key).contains(&env.id);
                 is_held && env.placement.gains(from, key)

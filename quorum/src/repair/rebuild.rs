@@ -44,6 +44,10 @@
 //! acknowledged the write, and the coordinator counted both acknowledgements. If the coordinator had counted both
 //! before it handled `Emptied`, the other replica had the write before the first `Fetch`, so one of its pages contains
 //! the write. Otherwise the coordinator restarted the operation, and counted no acknowledgement from the lost disk.
+//!
+//! That replica may lose its disk later. Once a peer has reported data, a rebuild therefore skips W − 1 replicas of a key
+//! only if each of them reports twice that it lacks data, so that they lacked it at the same time. The write may also move
+//! in a layout change. A rebuild therefore starts over with each layout, and waits for the peers to adopt that layout.
 
 use std::collections::BTreeMap;
 
@@ -80,6 +84,8 @@ struct Rebuild {
     /// Whether the node has lost its on-disk storage but kept its log. In that case the store is known to have had
     /// data.
     replaces_table: bool,
+    /// Whether the peers that lack data have been [asked again](Rebuild::recheck).
+    has_rechecked: bool,
     /// The log position of the record that completes the rebuild, once that record is written.
     last: Option<PersistCount>,
     /// An empty node that would bootstrap the store with a different layout.
@@ -117,7 +123,14 @@ enum Next {
 impl Rebuild {
     pub(crate) fn new(own: NodeId, members: &Members) -> Self {
         let sources = members.others(own).map(|node| (node, Source::unnoted())).collect();
-        Self { sources, may_be_new: true, replaces_table: false, last: None, dissenter: None }
+        Self {
+            sources,
+            may_be_new: true,
+            replaces_table: false,
+            has_rechecked: false,
+            last: None,
+            dissenter: None,
+        }
     }
 
     /// Restores progress from the log: the entries of `from` have been fetched up to the key `upto`, or completely if
@@ -139,9 +152,9 @@ impl Rebuild {
     pub(crate) fn records(&self) -> Vec<Record> {
         let noted = self.sources.iter().filter(|_| self.is_noted());
         let fetched = noted.filter_map(|(&from, source)| match &source.next {
-            Next::Note | Next::Page { after: None, .. } => None,
+            Next::Note | Next::Lacks | Next::Page { after: None, .. } => None,
             Next::Page { after, .. } => Some(Record::Fetched { from, upto: after.clone() }),
-            Next::Done | Next::Lacks => Some(Record::Fetched { from, upto: None }),
+            Next::Done => Some(Record::Fetched { from, upto: None }),
         });
         let last = self.last.map(|_| Record::Whole);
         std::iter::once(Record::Emptied).chain(fetched).chain(last).collect()
@@ -154,8 +167,26 @@ impl Rebuild {
             |node| node == own || self.sources.get(&node).is_some_and(|it| it.next == Next::Lacks);
         let knows_more = |source: &Source| matches!(source.next, Next::Page { .. } | Next::Done);
         let lists = ring.lists().filter(|replicas| replicas.contains(&own));
-        let mut empty = lists.map(|replicas| Tally::matching(replicas, is_empty));
-        !self.sources.values().any(knows_more) && empty.all(has_write)
+        let mut empty = lists.map(|replicas| Tally::matching(replicas, is_empty)).peekable();
+        // A node without keys has no evidence. It may have keys in a later layout.
+        !self.sources.values().any(knows_more) && empty.peek().is_some() && empty.all(has_write)
+    }
+
+    /// Fetches from the peers that lacked data, if they may be the only other holders of a write. They may have lacked
+    /// it one after the other, so that one of them has it again.
+    fn recheck(&mut self, env: &Common) {
+        let lacks = |node| self.sources.get(&node).is_some_and(|it| it.next == Next::Lacks);
+        let may_hide_write = |replicas: &[NodeId]| {
+            replicas.contains(&env.id)
+                && replicas.iter().filter(|&&node| lacks(node)).count() > 1
+                && env.is_quorum(replicas, env.config.write_level(), |it| it == env.id || lacks(it))
+        };
+        let has_data = !self.may_be_new || self.sources.values().any(Source::is_done);
+        if has_data && !self.has_rechecked && env.placement.current().lists().any(may_hide_write) {
+            self.has_rechecked = true;
+            let lacking = self.sources.values_mut().filter(|it| it.next == Next::Lacks);
+            lacking.for_each(|source| *source = Source::new());
+        }
     }
 
     /// Returns `true` if all peers have acknowledged `Emptied`.
@@ -226,6 +257,18 @@ impl Rebuilder {
     pub(crate) fn start(&mut self, env: &mut Env) {
         env.write(Record::Emptied);
         self.replay(env, Record::Emptied);
+    }
+
+    /// Discards the progress of an unfinished rebuild before the node adopts another current layout. The keys may have
+    /// moved from a peer that has not sent them to a peer that is done.
+    pub(crate) fn start_over(&mut self, env: &mut Env) {
+        let Some(rebuild) = self.rebuild.as_mut().filter(|it| it.last.is_none()) else { return };
+        if rebuild.sources.values().any(Source::is_noted) && !env.awaits_table {
+            env.write(Record::Emptied);
+        }
+        rebuild.has_rechecked = false;
+        let noted = rebuild.sources.values_mut().filter(|it| it.is_noted());
+        noted.for_each(|source| *source = Source::unnoted());
     }
 
     /// Makes the peers of a new member list the sources of an unfinished rebuild.
@@ -422,6 +465,11 @@ impl Rebuilder {
         page: FetchedPage,
     ) {
         let is_empty = page.entries.is_empty();
+        if is_empty && !page.is_last {
+            let source = self.rebuild.as_mut().and_then(|it| it.sources.get_mut(&from));
+            source.into_iter().for_each(|source| source.answered(Next::Lacks));
+            return self.go_on(env, replica);
+        }
         if env.config.planted.has(Bug::RebuildNeverFinishes) && !is_empty {
             return;
         }
@@ -442,6 +490,12 @@ impl Rebuilder {
             env.write(Record::Emptied);
         }
         let is_over = |source: &Source| matches!(source.next, Next::Done | Next::Lacks);
+        if let Some(rebuild) = &mut self.rebuild
+            && rebuild.last.is_none()
+            && rebuild.sources.values().all(is_over)
+        {
+            rebuild.recheck(env);
+        }
         let is_done = |rebuild: &Rebuild| {
             // Without a checkpoint, the next boot would treat the new on-disk storage as lost too.
             let waits = rebuild.replaces_table && replica.needs_checkpoint();

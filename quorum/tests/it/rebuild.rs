@@ -7,8 +7,8 @@ use std::time::Duration;
 use cluster::{Node, NodeId};
 use quorum::invariants::converged;
 use quorum::{
-    Collected, Config, Error, Incarnation, Key, Level, Message, Record, Reply, Request, Value,
-    Version,
+    Collected, Config, Error, Incarnation, Key, Level, Message, Record, Repair, Reply, Request,
+    Value, Version,
 };
 
 use crate::rig::{OP, Rig, entry, n};
@@ -170,13 +170,11 @@ fn rebuild_ignores_invalid_pages_and_keeps_its_progress_through_a_compaction() {
     rig.wipe(n(1));
     rig.deliver(delaying(|it| matches!(it.message, Message::Fetch { .. }) && it.to == n(2)));
     let Message::Fetch { op, .. } = rig.wire[0].message else { panic!("{:?}", rig.wire) };
-    for (count, counter, dropped) in
-        [(0, 0, 1), (1, Version::COUNTER_MAX + 1, 2), (1, Version::COUNTER_MAX, 2)]
-    {
-        let entries = vec![("key".into(), entry(1, 1), Version::ZERO); count];
+    for counter in [Version::COUNTER_MAX + 1, Version::COUNTER_MAX] {
+        let entries = vec![("key".into(), entry(1, 1), Version::ZERO)];
         let collected = Collected { counter, ..Collected::default() };
         rig.tell(2, Message::Page { op, entries, is_last: false, collected });
-        assert_eq!(rig.gauge(n(1), "dropped"), dropped);
+        assert_eq!(rig.gauge(n(1), "dropped"), 1);
     }
     (2..50).for_each(|counter| _ = rig.store("key", entry(counter, 100)));
     assert_matches!(rig.disk(n(1))[0], Record::Again { .. });
@@ -233,4 +231,106 @@ fn rebuild_finishes_although_the_incarnation_changes_while_a_page_is_outstanding
     rig.run(Duration::from_secs(1), no_pages());
     rig.run(Duration::from_secs(5), all);
     assert_eq!(rig.gauge(n(1), cluster::DISK_REPLACED), 0);
+}
+
+fn is_whole(rig: &mut Rig, node: NodeId) -> bool {
+    let status = rig.request(node, Request::Status);
+    matches!(rig.answer(status), Some(Ok(Reply::Status(it))) if it.is_whole())
+}
+
+/// Returns a store in which n4 has replaced n3, which has been down since before that change.
+fn with_outdated_node() -> Rig {
+    let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
+    rig.done(n(1), Request::put("key", "old"));
+    rig.grow(4);
+    rig.run(A_WHILE, all);
+    rig.crash(n(3));
+    rig.run(A_WHILE, all);
+    rig.request(n(1), Request::layout(Some(vec![n(1), n(2), n(4)])));
+    rig.run(A_WHILE, all);
+    assert_eq!(rig.gauge(n(4), "layout"), 2);
+    rig
+}
+
+#[test]
+fn empty_node_outside_an_outdated_layout_does_not_take_the_store_for_new() {
+    let mut rig = with_outdated_node();
+    rig.wipe(n(4));
+    rig.restart(n(3));
+    rig.run(A_WHILE, among(&[n(3), n(4)]));
+    rig.reboot(n(4));
+    rig.run(A_WHILE, among(&[]));
+    assert!(!is_whole(&mut rig, n(4)));
+    rig.run(A_WHILE, all);
+    assert!(is_whole(&mut rig, n(4)));
+}
+
+#[test]
+fn rebuild_fetches_no_deleted_key_from_a_node_with_an_outdated_layout() {
+    let mut rig = with_outdated_node();
+    let outdated = rig.disk(n(3)).to_vec();
+    // The collection needs all listed nodes. A server would have forgotten n3 instead.
+    rig.restart(n(3));
+    rig.run(A_WHILE, all);
+    rig.done(n(1), Request::delete("key"));
+    rig.run(5 * A_WHILE, all);
+    assert_eq!(rig.node(n(2)).entries().count(), 0);
+    rig.replace_disk(n(3), outdated);
+    rig.wipe(n(1));
+    rig.run(A_WHILE, dropping(|it| it.to == n(3) && matches!(it.message, Message::Layouts { .. })));
+    rig.run(A_WHILE, all);
+    assert!(is_whole(&mut rig, n(1)));
+    assert_eq!(rig.entry(n(1), "key").value, None);
+}
+
+/// At most two of the three holders lack the write at any time.
+#[test]
+fn rebuild_does_not_skip_holders_that_lacked_a_write_one_after_the_other() {
+    for loses_note in [false, true] {
+        let config = Config::default().with_quorums(5, 3, 3).with_hints_max(0);
+        let mut rig = Rig::new(config.with_repair(Repair::Off), 5);
+        rig.done_with(n(1), Request::put("key", "value"), among(&[n(1), n(2), n(3)]));
+        rig.reboot(n(1));
+        [1, 2].into_iter().for_each(|node| rig.wipe(n(node)));
+        // n1 learns that n2 is empty, and makes no further progress.
+        let stalls = |it: &Letter| match it.message {
+            Message::Fetch { .. } => it.from == n(1),
+            Message::Noted { .. } => loses_note && (it.from, it.to) == (n(3), n(1)),
+            _ => false,
+        };
+        rig.run(A_WHILE, dropping(stalls));
+        assert!(is_whole(&mut rig, n(2)));
+        rig.wipe(n(3));
+        rig.run(
+            2 * A_WHILE,
+            dropping(|it| it.to == n(3) && matches!(it.message, Message::Page { .. })),
+        );
+        assert!(is_whole(&mut rig, n(1)));
+        assert_eq!(rig.entry(n(1), "key").value, Some(Value::from("value")), "{loses_note}");
+    }
+}
+
+/// The write moves from n3, which n1 has not asked yet, to n4, which has already sent its keys.
+#[test]
+fn rebuild_starts_over_when_a_layout_change_completes() {
+    let mut rig = Rig::new(Config::default().with_hints_max(0).with_repair(Repair::Off), 3);
+    rig.done_with(n(1), Request::put("key", "value"), among(&[n(1), n(3)]));
+    rig.reboot(n(1));
+    rig.grow(4);
+    rig.run(A_WHILE, all);
+    rig.request(n(3), Request::layout(Some(vec![n(1), n(2), n(4)])));
+    let fills = |it: &Letter| it.from == n(4) && matches!(it.message, Message::Fetch { .. });
+    rig.run(A_WHILE, dropping(fills));
+    rig.wipe(n(1));
+    // n3 keeps the report of the lost disk that it is filled.
+    let is_lost = |it: &Letter| {
+        (it.from, it.to) == (n(1), n(3))
+            && matches!(it.message, Message::Fetch { .. } | Message::Layouts { .. })
+    };
+    rig.run(A_WHILE, dropping(|it| fills(it) || is_lost(it)));
+    rig.run(2 * A_WHILE, dropping(is_lost));
+    assert_eq!(rig.gauge(n(3), "layout"), 2);
+    rig.run(2 * A_WHILE, all);
+    assert!(is_whole(&mut rig, n(1)));
+    assert_eq!(rig.entry(n(1), "key").value, Some(Value::from("value")));
 }
