@@ -59,7 +59,8 @@ pub(crate) struct AntiEntropy {
     /// The storage revision at the end of the previous step. Newer writes are not sent, because they may still be in
     /// transit to the other replicas.
     settled: u64,
-    /// Whether the next step has one digest per key, because a peer could not scan even the first range.
+    /// Whether the next step has one digest per key, because a peer could not scan even the first range, or because
+    /// the values that it may lack did not fit into a step.
     is_detailed: bool,
 }
 
@@ -233,7 +234,7 @@ impl AntiEntropy {
         let bytes_max = platform::limit("repaired bytes", SENT_BYTES, 1024..=8192);
         let bytes_min = bytes_max / platform::limit("repaired keys", SENT_KEYS, 1..=16);
         let (mut room, mut after) = (bytes_max, self.after.as_ref());
-        let mut cells = Vec::new();
+        let (mut cells, mut has_guessed) = (Vec::new(), false);
         step.covered = step.covered.min(held.len());
         for (nth, part) in step.parts.iter_mut().enumerate() {
             let held = held.get(nth);
@@ -245,6 +246,7 @@ impl AntiEntropy {
                         step.has_more = true;
                         break;
                     }
+                    has_guessed |= held.iter().any(|it| it.0 == key && it.1 == header.version);
                     room = room.saturating_sub(header.row.bytes().max(bytes_min));
                     if key.is_cell() {
                         if step.cells.insert(key.clone()) {
@@ -259,6 +261,8 @@ impl AntiEntropy {
             }
             after = Some(&part.upto);
         }
+        // A digest of several keys does not show which value is missing, so a repetition would send the same ones.
+        self.is_detailed |= step.has_more && has_guessed;
         let is_over = step.awaited.is_empty();
         self.step = Some(step);
         (cells, is_over)

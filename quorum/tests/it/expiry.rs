@@ -146,3 +146,19 @@ fn value_expired_early_by_a_fast_clock_is_restored_from_other_replicas() {
     assert_eq!(rig.entry(n(3), "key"), rig.entry(n(1), "key"));
     assert_eq!(rig.violation, None);
 }
+
+/// The digest of a range does not show which value is missing, and the earlier values exceed a step.
+#[test]
+fn value_expired_early_is_restored_behind_many_large_values() {
+    let mut rig = with_long_lease();
+    for number in 0..40 {
+        let write = Request::put(format!("a{number}"), vec![7; 40 << 10].as_slice());
+        rig.done(n(1), write.expiring(2 * HOUR));
+    }
+    rig.set_ahead(n(3), HOUR);
+    rig.run(70 * SECOND, among(&[n(1), n(2)]));
+    assert_eq!(rig.entry(n(3), "key").value, None);
+    rig.set_ahead(n(3), Duration::ZERO);
+    rig.run(5 * SECOND, all);
+    assert_eq!(rig.entry(n(3), "key"), rig.entry(n(1), "key"));
+}
