@@ -94,7 +94,7 @@ pub(super) fn empty(path: &Path) -> io::Result<()> {
     platform::fs::create_dir_all(path)?;
     let entries = entries(path)?;
     let is_own = |name: &Path| {
-        name.extension().is_some_and(|it| it == "jnl")
+        name.extension().is_some_and(|it| it == "jnl" || it == "tail")
             || [DAMAGE_NOTE, TREES, "lock", "version"].iter().any(|it| name == Path::new(it))
     };
     if let Some((name, _)) = entries.iter().find(|it| !is_own(it.0.as_ref())) {
@@ -208,4 +208,20 @@ impl Watch {
 fn watch_new(path: &Path) -> io::Result<WatchedFile> {
     restrict_to_owner(path);
     WatchedFile::new(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_with_a_torn_first_batch_can_be_emptied() {
+        let table = tempfile::tempdir().unwrap();
+        let journal = table.path().join("0.jnl");
+        fs::write(&journal, [1, 1]).unwrap();
+        super::super::journal::cut_torn_tail(&journal).unwrap();
+        assert_eq!(entries(table.path()).unwrap().len(), 2);
+        empty(table.path()).unwrap();
+        assert_eq!(entries(table.path()).unwrap(), []);
+    }
 }
