@@ -310,7 +310,7 @@ pub fn remove_dir_all(path: &Path) -> io::Result<()> {
 /// The file is first written under the name `PREFIX-….part` in the same directory.
 ///
 /// # Errors
-/// Fails if `path` exists, if `write` fails, or on an I/O error. No incomplete file remains.
+/// Fails if `path` exists, if `write` fails, or on an I/O error. No file remains, unless its removal fails too.
 pub fn create_atomically<T, E: From<io::Error>>(
     path: &Path,
     prefix: &str,
@@ -335,7 +335,7 @@ pub fn create_atomically<T, E: From<io::Error>>(
     });
     let _ = remove_file(&draft);
     let output = saved?;
-    sync_dir(parent(path))?;
+    sync_dir(parent(path)).inspect_err(|_| drop(remove_file(path)))?;
     Ok(output)
 }
 

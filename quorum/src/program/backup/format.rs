@@ -16,7 +16,7 @@ use anyhow::{Context, bail, ensure};
 use quorum::{Key, Keyspace, Value};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::program::names::bytes_of;
+use crate::program::names::{bytes_of, named};
 
 /// The text before the key count in the trailer.
 const END: &str = "keys in this backup: ";
@@ -48,6 +48,12 @@ impl<W: Write> Writer<W> {
     }
 
     pub(super) fn key(&mut self, key: &Key, values: &[Value]) -> io::Result<()> {
+        if key.keyspace().key(named(bytes_of(key)).as_str()) != *key {
+            return Err(io::Error::other(format!(
+                "the name of the key {:?} is reserved for binary Redis keys: move its value to another key",
+                key.name()
+            )));
+        }
         self.keys += 1;
         self.command(&command(key, values))
     }
@@ -249,6 +255,16 @@ mod tests {
         let mut reader = Reader::new(bytes);
         while reader.next().ok()?.is_some() {}
         Some((reader.keys, reader.has_checksum))
+    }
+
+    #[test]
+    fn key_that_a_restore_would_rename_is_refused() {
+        let write = |key: Key| Writer::new(Vec::new()).key(&key, &["v".into()]);
+        for keyspace in Keyspace::ALL {
+            write(keyspace.key(named(vec![0xff, b'k']).as_str())).unwrap();
+            let error = write(keyspace.key("\u{10ffff}k")).unwrap_err();
+            assert!(error.to_string().contains("reserved"), "{error}");
+        }
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl std::fmt::Display for Progress {
 
 /// Opens the file at `path`. Returns `None` if the path stands for standard input.
 fn open(path: &Path) -> anyhow::Result<Option<File>> {
-    if path == Path::new("-") && !fs::exists(path)? {
+    if path == Path::new("-") {
         return Ok(None);
     }
     File::open(path, Mode::Read)
