@@ -23,8 +23,8 @@
 //!    empty nodes would bootstrap a separate cluster. Nodes that keep their old disks are harmless once a survivor
 //!    contacts them (see below).
 //!
-//! A node that runs in a `cluster::net::Server` must also forget the lost nodes: make the call of step 3 through
-//! `cluster::net::forget_lost`, as the programs do.
+//! A node that runs in a `cluster::net::Server` must also forget the lost nodes. In step 3, [`prepare`](Survivor::prepare)
+//! the recovery, and commit it through `cluster::net::forget_lost`, as the programs do.
 //!
 //! # Effects on data
 //! Every entry in the chosen log is kept and becomes committed, including entries that never reached a majority and
@@ -230,14 +230,21 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
     /// Fails with [`RecoveryError::Empty`], [`RecoveryError::NotKept`], [`RecoveryError::NoVoter`],
     /// [`RecoveryError::Witness`], [`RecoveryError::TooManyWitnesses`], [`RecoveryError::LastGeneration`] or
     /// [`RecoveryError::Store`].
-    pub fn go_on_with(mut self, keep: &[NodeId]) -> Result<Configuration, RecoveryError> {
-        let (term, next) = self.plan(keep)?;
-        let payload = Payload::Configuration(Arc::new(next.clone()));
+    pub fn go_on_with(self, keep: &[NodeId]) -> Result<Configuration, RecoveryError> {
+        self.prepare(keep)?.commit()
+    }
+
+    /// Like [`go_on_with`](Survivor::go_on_with), but writes nothing until [`Prepared::commit`].
+    ///
+    /// # Errors
+    /// Fails like `go_on_with`, but always without effect.
+    pub fn prepare(self, keep: &[NodeId]) -> Result<Prepared<S, T>, RecoveryError> {
+        let (term, configuration) = self.plan(keep)?;
+        let payload = Payload::Configuration(Arc::new(configuration.clone()));
         let entry = Entry { term, index: self.node.last_index().next(), payload };
-        self.store.append(Record::Ballot { term, vote: None })?;
-        self.store.append(Record::Entries(vec![entry].into()))?;
-        Box::new(self.store).close()?;
-        Ok(next)
+        let records =
+            vec![Record::Ballot { term, vote: None }, Record::Entries(vec![entry].into())];
+        Ok(Prepared { store: self.store, records, term, configuration })
     }
 
     /// Like [`go_on_with`](Survivor::go_on_with), but applies the whole log and then lets `adjust` change the state, for
@@ -248,11 +255,23 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
     /// # Errors
     /// Fails like `go_on_with`, or without effect with the error of `adjust` or for a durable machine.
     pub fn go_on_adjusted<E: From<RecoveryError>>(
-        mut self,
+        self,
         keep: &[NodeId],
         adjust: impl FnOnce(&mut S) -> Result<(), E>,
     ) -> Result<Configuration, E> {
-        let (term, next) = self.plan(keep)?;
+        Ok(self.prepare_adjusted(keep, adjust)?.commit()?)
+    }
+
+    /// Like [`go_on_adjusted`](Survivor::go_on_adjusted), but writes nothing until [`Prepared::commit`].
+    ///
+    /// # Errors
+    /// Fails like `go_on_adjusted`, but always without effect.
+    pub fn prepare_adjusted<E: From<RecoveryError>>(
+        mut self,
+        keep: &[NodeId],
+        adjust: impl FnOnce(&mut S) -> Result<(), E>,
+    ) -> Result<Prepared<S, T>, E> {
+        let (term, configuration) = self.plan(keep)?;
         if self.node.machine().durable_opener().is_some() {
             let because = "a durable machine cannot be adjusted; use `go_on_with`".to_owned();
             return Err(RecoveryError::from(StoreError::Failed { because }).into());
@@ -260,12 +279,17 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         self.node.commit = self.node.last_index();
         self.node.apply();
         adjust(&mut self.node.replica.machine)?;
-        self.store_snapshot(term, next.clone())?;
-        Ok(next)
+        let records = self.snapshot(term, configuration.clone())?;
+        Ok(Prepared { store: self.store, records, term, configuration })
     }
 
-    fn store_snapshot(self, term: Term, configuration: Configuration) -> Result<(), RecoveryError> {
-        let Self { node, mut store } = self;
+    /// Returns the records of a snapshot of the current state.
+    fn snapshot(
+        &self,
+        term: Term,
+        configuration: Configuration,
+    ) -> Result<Vec<Record<S::Command>>, RecoveryError> {
+        let node = &self.node;
         let state = encode_state(node.machine())
             .map_err(|error| StoreError::Failed { because: error.to_string() })?;
         // A node ignores a snapshot below its commit index. The term increases with the clock, so a later recovery on
@@ -278,10 +302,7 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
             sessions: &node.replica.sessions,
             state: &state,
         };
-        for record in rewrite.records(&node.config, &node.members) {
-            store.append(record)?;
-        }
-        Ok(Box::new(store).close()?)
+        Ok(rewrite.records(&node.config, &node.members))
     }
 
     /// Returns the term and the configuration of a recovery that keeps the nodes in `keep`.
@@ -317,5 +338,32 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
             return Err(RecoveryError::TooManyWitnesses { witnesses, voters });
         }
         Ok((term, next))
+    }
+}
+
+/// A recovery that has passed all checks, and has not been written. Dropping it leaves the store unchanged.
+#[must_use = "the recovery has no effect without `commit`"]
+pub struct Prepared<S: StateMachine, T> {
+    store: T,
+    records: Vec<Record<S::Command>>,
+    term: Term,
+    configuration: Configuration,
+}
+
+impl<S: StateMachine, T: Store<Record<S::Command>>> Prepared<S, T> {
+    /// Returns the term in which the log will continue.
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Writes the recovery, and closes the store. Returns the new configuration.
+    ///
+    /// # Errors
+    /// Fails with [`RecoveryError::Store`], in which case the recovery may have taken effect.
+    pub fn commit(self) -> Result<Configuration, RecoveryError> {
+        let Self { mut store, records, configuration, .. } = self;
+        records.into_iter().try_for_each(|record| store.append(record))?;
+        Box::new(store).close()?;
+        Ok(configuration)
     }
 }

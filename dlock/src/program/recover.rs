@@ -6,19 +6,17 @@ use dlock::ServiceNode;
 
 pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
     let (data, id, members) = left.node_of::<ServiceNode>()?;
-    let open = || {
-        ServiceNode::survivor(data, id, members.clone()).with_context(|| data.display().to_string())
-    };
-    let survivor = open()?;
+    let survivor =
+        ServiceNode::survivor(data, id, members).with_context(|| data.display().to_string())?;
     let survey = survivor.survey();
     let (term, index) = left.log_end((survey.last.term.get(), survey.last.index.get()))?;
     // Reconfigure before printing, so that a closed standard output cannot abort the recovery.
-    let gone_on = left.recover(survey.configuration.nodes(), |keep| {
-        anyhow::Ok(ServiceNode::recover(survivor, keep)?)
-    })?;
-    if gone_on.is_some() {
-        left.record((term, index), open()?.survey().term.get())?;
-    }
+    let recover = |keep| {
+        let prepared = ServiceNode::prepare_recovery(survivor, keep)?;
+        let (known, next) = (survey.configuration.nodes(), prepared.term().get());
+        left.recover(known, (term, index), next, || anyhow::Ok(prepared.commit()?))
+    };
+    let gone_on = Some(left.go_on_with()).filter(|it| !it.is_empty()).map(recover).transpose()?;
     say!("the log of {id} ends at i{index}@t{term}")?;
     say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {

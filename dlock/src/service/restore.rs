@@ -6,7 +6,7 @@ use cluster::store::Store;
 use cluster::{InvalidConfig, Members, Node, NodeId};
 use raft::Configuration;
 use raft::backup::{self, Reader, Restore};
-use raft::recovery::{RecoveryError, Survivor};
+use raft::recovery::{Prepared, RecoveryError, Survivor};
 
 use super::node::{ServiceNode, log_config};
 use super::state::ServiceState;
@@ -72,6 +72,18 @@ impl ServiceNode {
         survivor: Survivor<ServiceState, impl Store<<Self as Node>::Record>>,
         keep: &[NodeId],
     ) -> Result<Configuration, RecoverError> {
-        survivor.go_on_adjusted(keep, |state| Ok(state.table.skip_tokens(platform::wall_clock())?))
+        Ok(Self::prepare_recovery(survivor, keep)?.commit()?)
+    }
+
+    /// Like [`recover`](Self::recover), but writes nothing until [`Prepared::commit`].
+    ///
+    /// # Errors
+    /// Fails like `recover`, but always without effect.
+    pub fn prepare_recovery<T: Store<<Self as Node>::Record>>(
+        survivor: Survivor<ServiceState, T>,
+        keep: &[NodeId],
+    ) -> Result<Prepared<ServiceState, T>, RecoverError> {
+        survivor
+            .prepare_adjusted(keep, |state| Ok(state.table.skip_tokens(platform::wall_clock())?))
     }
 }

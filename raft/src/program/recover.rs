@@ -48,11 +48,12 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     let survey = survivor.survey();
     let (term, index) = left.log_end((survey.last.term.get(), survey.last.index.get()))?;
     // Recover before printing anything, so that a failure to print cannot keep the cluster down.
-    let gone_on =
-        left.recover(survey.configuration.nodes(), |keep| anyhow::Ok(survivor.go_on_with(keep)?));
-    if let Ok(Some(_)) = gone_on {
-        left.record((term, index), open()?.survey().term.get())?;
-    }
+    let recover = |keep| {
+        let prepared = survivor.prepare(keep)?;
+        let (known, next) = (survey.configuration.nodes(), prepared.term().get());
+        left.recover(known, (term, index), next, || anyhow::Ok(prepared.commit()?))
+    };
+    let gone_on = Some(left.go_on_with()).filter(|it| !it.is_empty()).map(recover).transpose();
     say!("{} knows term {}", survey.node, survey.term)?;
     say!("its log ends at i{index}@t{term}")?;
     say!("known to be committed: {}, where its snapshot ends", survey.committed)?;
@@ -97,7 +98,9 @@ fn delete(
         Err(error @ (SkipError::Configuration { .. } | SkipError::Session { .. })) => {
             (SkipOutcome::Kept, error.into())
         }
-        Err(error @ SkipError::Open(_)) => (SkipOutcome::Failed, error.into()),
+        Err(error @ (SkipError::Open(_) | SkipError::Store(_) | SkipError::Unmovable { .. })) => {
+            (SkipOutcome::Failed, error.into())
+        }
         Err(error) => (SkipOutcome::Interrupted, error.into()),
     };
     (outcome, Err(error))

@@ -42,6 +42,17 @@ pub enum SkipError {
     /// The new journal could not be written.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The original journal could not be renamed. It is unchanged.
+    #[error(
+        "cannot rename the journal to {}: {error}; move an earlier backup away, or replace a mount point with a symbolic link",
+        backup.display()
+    )]
+    Unmovable {
+        /// The new name.
+        backup: PathBuf,
+        /// The operating system's error.
+        error: io::Error,
+    },
     /// The old journal could not be replaced with the new journal.
     #[error("{}: {error}", path.display())]
     Io {
@@ -68,7 +79,8 @@ pub struct Skipped {
 /// the last resort for a command that no build can read. If the command type has changed, start the build that wrote
 /// the command instead, which loses nothing.
 ///
-/// `path` is the same as for [`Survivor::open`](super::Survivor::open). The node must be stopped.
+/// `path` is the same as for [`Survivor::open`](super::Survivor::open). The node must be stopped. If the journal is a
+/// symbolic link, the link becomes the backup, and the new journal is an ordinary directory.
 ///
 /// **All nodes must skip the same entry, and no node may have the entry's effect in a snapshot.** Otherwise their state
 /// machines diverge permanently. If only some nodes have such a snapshot, recover the cluster from the most up to date
@@ -135,8 +147,12 @@ pub fn skip<S: StateMachine>(
     records.into_iter().try_for_each(|record| journal.append(record))?;
     Box::new(journal).close()?;
     drop(old);
-    cluster::store::expect_new_journal(&path).map_err(moving(&path))?;
-    fs::rename(&path, &backup).map_err(moving(&backup))?;
+    if let Err(error) = fs::rename(&path, &backup)
+        && exists(&path)?
+    {
+        let _ = fs::remove_dir_all(&new);
+        return Err(SkipError::Unmovable { backup, error });
+    }
     resume(&path, index)?;
     Ok(Skipped { backup, is_in_snapshot })
 }
@@ -146,6 +162,7 @@ fn resume(path: &Path, index: LogIndex) -> Result<(), SkipError> {
     let (new, backup) = siblings(path, index);
     if !exists(path)? && exists(&backup)? && exists(&new)? {
         sync_parent(path)?;
+        cluster::store::expect_new_journal(path).map_err(moving(path))?;
         fs::rename(&new, path).map_err(moving(&new))?;
         sync_parent(path)?;
     }

@@ -80,3 +80,24 @@ fn skip_reports_whether_a_node_lags_or_has_the_entry_in_a_snapshot() {
     assert!(plain.contains("deleted the entry at i40"), "{plain}");
     assert!(!nodes.data(0).join("journal.before-i40").exists(), "the lagging node was changed");
 }
+
+/// The files that guard a recovery belong in the node's directory, which the target of a link does not reveal.
+#[cfg(unix)]
+#[test]
+fn journal_outside_its_data_directory_is_refused() {
+    let mut nodes = Nodes::start().seeded();
+    nodes.kill(0);
+    let (link, volume) = (nodes.data(0).join("journal"), tempfile::tempdir().unwrap());
+    std::fs::rename(&link, volume.path().join("journal")).unwrap();
+    std::os::unix::fs::symlink(volume.path().join("journal"), &link).unwrap();
+    let recover = |data: &str| {
+        let mut command = raft(["recover", "--id", "1", "--nodes", "1,2,3", "--survivors", "1"]);
+        command.args(["--data", data]).current_dir(&link);
+        output(command)
+    };
+    let (ended, said) = recover(".");
+    assert!(ended.status.code() == Some(2) && said.contains("this is a journal"), "{said}");
+    let (ended, said) = recover(link.to_str().unwrap());
+    assert!(ended.status.success() && nodes.data(0).join("lost").exists(), "{said}");
+    assert_eq!(std::fs::read_dir(volume.path()).unwrap().count(), 1);
+}

@@ -15,7 +15,7 @@ use crate::{InvalidConfig, Members, Node, NodeId};
 #[derive(Clone, Debug, clap::Args)]
 pub struct RecoverArgs {
     /// Data directory of a surviving node, which must be stopped
-    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().map(data_directory))]
+    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(data_directory))]
     data: PathBuf,
     /// Id of the surviving node
     #[arg(long, value_parser = node)]
@@ -30,12 +30,17 @@ pub struct RecoverArgs {
 }
 
 /// Returns the data directory if `path` is the journal in it, and `path` otherwise.
-fn data_directory(path: PathBuf) -> PathBuf {
+fn data_directory(path: PathBuf) -> Result<PathBuf, &'static str> {
     // The name of the journal may be hidden behind `.` or a link.
     let real = if platform::is_simulated() { None } else { path.canonicalize().ok() };
     let mut spellings = [Some(path.clone()), real].into_iter().flatten();
     let journal = spellings.find(|it| it.ends_with("journal") && is_log(it).unwrap_or(false));
-    journal.map_or(path, |it| platform::fs::parent(&it).to_owned())
+    let Some(directory) = journal.as_deref().map(platform::fs::parent) else { return Ok(path) };
+    match owner_of(directory) {
+        // The node's directory has a link to this journal, and cannot be found from here.
+        Ok(None) => Err("this is a journal, expected the directory that `run --data` names"),
+        _ => Ok(directory.to_owned()),
+    }
 }
 
 /// The result of an attempt to delete an entry from a node's log.
@@ -56,8 +61,7 @@ pub enum SkipOutcome {
 }
 
 impl RecoverArgs {
-    /// Returns the surviving node's directory and id, and all members. With `--survivors`, this also [accepts the
-    /// directory](accept_old_copy) if it is an old copy.
+    /// Returns the surviving node's directory and id, and all members.
     ///
     /// # Errors
     /// Returns [`Failure::Invalid`] if the directory belongs to another node or the member list is invalid, and
@@ -67,13 +71,18 @@ impl RecoverArgs {
         self.checked_node()
     }
 
-    /// Like [`node_of`](Self::node_of), but accepts the directory of any protocol.
+    /// Like [`node_of`](Self::node_of), but accepts the directory of any protocol. With `--survivors`, this also
+    /// [accepts the directory](accept_old_copy) if it is an old copy.
     ///
     /// # Errors
     /// Fails like [`node_of`](Self::node_of).
     #[deprecated = "use `node_of`, which also refuses the directory of another protocol"]
     pub fn node(&self) -> Result<(&Path, NodeId, Members), Failure> {
-        self.checked_node()
+        let node = self.checked_node()?;
+        if !self.survivors.is_empty() {
+            accept_old_copy(&self.data)?;
+        }
+        Ok(node)
     }
 
     fn checked_node(&self) -> Result<(&Path, NodeId, Members), Failure> {
@@ -89,32 +98,37 @@ impl RecoverArgs {
             return Err(InvalidConfig::new("nodes", listed, expected).into());
         }
         check_unused(data)?;
-        if !self.survivors.is_empty() {
-            // The operator has chosen this directory's data, even if it is a backup.
-            accept_old_copy(data)?;
-        }
         Ok((data, *id, members))
     }
 
-    /// With `--survivors`, calls `recover` with the survivors, and makes the node [forget all other nodes](forget_lost).
-    /// `known` has the nodes that the protocol knows of. Returns `None` without `--survivors`.
+    /// Makes the node [forget](forget_lost) all nodes except the [survivors](Self::go_on_with), and calls `commit`, which
+    /// writes a validated recovery. `known` has the nodes that the protocol knows of. `base` is the
+    /// [end of the log](Self::log_end), and `term` is the term of the recovery.
+    ///
+    /// The node then waits for all survivors, and goes down if one has a later log or its own recovery. This also
+    /// [accepts the directory](accept_old_copy) if it is an old copy.
     ///
     /// # Errors
     /// Fails like [`forget_lost`].
     pub fn recover<T, E: From<DataDirError>>(
         &self,
         known: impl IntoIterator<Item = NodeId>,
-        recover: impl FnOnce(&[NodeId]) -> Result<T, E>,
-    ) -> Result<Option<T>, E> {
+        base: (u64, u64),
+        term: u64,
+        commit: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
         let Self { data, nodes, survivors, .. } = self;
-        let nodes = Vec::from_iter(nodes.iter().copied().chain(known));
-        if survivors.is_empty() {
-            Ok(None)
-        } else if self.is_journal()? {
-            recover(survivors).map(Some)
-        } else {
-            forget_lost(data, &nodes, survivors, || recover(survivors)).map(Some)
+        if self.is_journal()? {
+            return commit();
         }
+        let nodes = Vec::from_iter(nodes.iter().copied().chain(known));
+        forget_lost(data, &nodes, survivors, || {
+            // This precedes the commit, whose entry outranks every log and hides the former end of this one.
+            store_succession(data, &Succession { base, term, survivors: survivors.clone() })?;
+            let output = commit()?;
+            accept_old_copy(data)?;
+            Ok(output)
+        })
     }
 
     /// Returns `true` if the directory is the journal of a node without a server. A journal tolerates no further files.
@@ -128,20 +142,8 @@ impl RecoverArgs {
     /// # Errors
     /// Fails if the directory cannot be read.
     pub fn log_end(&self, last: (u64, u64)) -> Result<(u64, u64), DataDirError> {
-        Ok(read_succession(&self.data)?.filter(|it| it.term == last.0).map_or(last, |it| it.base))
-    }
-
-    /// Records that [`recover`](Self::recover) has continued, in the term `term`, a log with the
-    /// [end](Self::log_end) `base`. The node then waits for all survivors, and goes down if one has a later log or
-    /// its own recovery.
-    ///
-    /// # Errors
-    /// Fails if the directory cannot be written.
-    pub fn record(&self, base: (u64, u64), term: u64) -> Result<(), DataDirError> {
-        if self.is_journal()? {
-            return Ok(());
-        }
-        store_succession(&self.data, &Succession { base, term, survivors: self.survivors.clone() })
+        // An earlier release continues the log without removing the file.
+        Ok(read_succession(&self.data)?.filter(|it| last.0 <= it.term).map_or(last, |it| it.base))
     }
 
     /// Calls `delete`, which deletes the entry at `index`, and records its outcome. The node then refuses peers with

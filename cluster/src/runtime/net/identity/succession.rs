@@ -21,7 +21,7 @@ pub(crate) type LogEnd = (u64, u64);
 pub(crate) struct Succession {
     /// The end of the log that the recovery has continued.
     pub(crate) base: LogEnd,
-    /// The term of the entry that the recovery has appended.
+    /// The term of the entry that the recovery appends.
     pub(crate) term: u64,
     pub(crate) survivors: Vec<NodeId>,
 }

@@ -193,7 +193,8 @@ impl RosterFile {
 /// refuses to start in its directory again. If the lost nodes still serve when the node next starts, the node refuses to start.
 ///
 /// # Errors
-/// Fails without effect if the directory is in use, is a journal or cannot be read, and with the error of `recover`.
+/// Fails without effect if the directory is in use, is a journal or cannot be read. After any other error, the nodes may
+/// stay forgotten, because `recover` may have taken effect. Therefore, validate the recovery before this call.
 pub fn forget_lost<T, E: From<DataDirError>>(
     directory: impl AsRef<Path>,
     nodes: &[NodeId],
@@ -203,7 +204,6 @@ pub fn forget_lost<T, E: From<DataDirError>>(
     let directory = directory.as_ref();
     data_dir::check_not_journal(directory)?;
     let _lock = DataDir::enter(directory)?;
-    let before = data_dir::read(directory, LOST_FILE, LENGTH_MAX)?;
     let roster = RosterFile::read(directory)?.unwrap_or_default().roster();
     // The lost nodes may have made changes that no survivor has received. The time exceeds their versions.
     let leap = platform::unix_time().as_secs().max(2 * RECOVERY_LEAP);
@@ -229,13 +229,7 @@ pub fn forget_lost<T, E: From<DataDirError>>(
         true => lost.write_as(directory, LOST_FILE)?,
         false => data_dir::remove(directory, LOST_FILE)?,
     }
-    let output = recover().inspect_err(|_| {
-        // The error of `recover` matters more.
-        let _ = before.map_or_else(
-            || data_dir::remove(directory, LOST_FILE),
-            |it| data_dir::replace(directory, LOST_FILE, &it),
-        );
-    })?;
+    let output = recover()?;
     data_dir::replace(directory, RECOVERING_FILE, "")?;
     Ok(output)
 }

@@ -21,8 +21,8 @@ use crate::runtime::threads::mailbox::Control;
 const FILE: &str = "succession";
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 1 << 16;
-/// The time that a round waits for replies.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a round waits for replies. It allows for a slow lookup, followed by an address that drops packets.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A recovery that was pending when the server started.
 pub(crate) struct Recovery {
@@ -113,7 +113,7 @@ pub(crate) fn read_succession(directory: &Path) -> Result<Option<Succession>, Da
     data_dir::parse(directory, FILE, LENGTH_MAX)
 }
 
-/// Stores the recovery that has just run in `directory`.
+/// Stores the recovery that is about to run in `directory`.
 #[cfg(feature = "cli")]
 pub(crate) fn store_succession(directory: &Path, new: &Succession) -> Result<(), DataDirError> {
     data_dir::replace(directory, FILE, &format!("{new}\n"))
