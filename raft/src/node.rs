@@ -450,7 +450,7 @@ impl<S: StateMachine> Raft<S> {
     /// Applies the committed entries, and starts a snapshot if one is due. If the time budget runs out, the remaining
     /// entries are left to the next flush, so that heartbeats and responses can be sent in between.
     pub(crate) fn apply(&mut self) {
-        if self.replica.is_external && !self.is_witness() {
+        if self.replica.is_external && !self.lacks_commands() {
             return;
         }
         // By invariant 1, `min` has no effect. If a bug breaks the invariant, the node should expose it and not hang.

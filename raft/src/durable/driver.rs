@@ -101,7 +101,7 @@ impl<S: StateMachine> Driver<S> {
             machine.applied().map_err(|it| format!("cannot read the applied index: {it}"))?;
         let committed = applied.as_ref().map_or(LogIndex::ZERO, |applied| applied.index);
         let compacted = core.snapshot_index();
-        if committed < compacted && !core.is_witness() {
+        if committed < compacted && !core.lacks_commands() {
             return Err(format!(
                 "the state machine is at {committed}, but the log is compacted up to {compacted}. {ADVICE}"
             ));
@@ -290,7 +290,7 @@ impl<S: StateMachine> Driver<S> {
         core: &mut Raft<S>,
         out: &mut Out<S>,
     ) -> Result<(), String> {
-        if core.is_witness() {
+        if core.lacks_commands() {
             return Ok(());
         }
         self.runner

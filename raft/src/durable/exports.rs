@@ -79,7 +79,7 @@ impl Exports {
     ) {
         let receiver = Receiver::Peer(from);
         let is_new = !self.open.contains_key(&id) && !self.closed.contains(&id);
-        if offset == 0 && is_new && !core.is_witness() {
+        if offset == 0 && is_new && !core.lacks_commands() {
             self.close_if(runner, out, |_, export| export.receiver == receiver);
             self.open.insert(id, self.wanted(receiver, now));
         }

@@ -258,6 +258,9 @@ impl<S: StateMachine> Raft<S> {
         };
         let kept_out = refuted || self.identities.bootstrap.late;
         if self.is_unfounded() && !kept_out && self.other_founders().iter().all(met) {
+            // The next boot derives the initial voters from these entries, and an earlier list may have been longer.
+            let voters = self.other_founders();
+            self.identities.metadata.founders.retain(|node, _| voters.contains(node));
             self.identities.metadata.founded = true;
             self.identities.unsaved = true;
         }

@@ -34,7 +34,7 @@
 //!
 //! To avoid this where possible, the leader sends a witness only entries that another full replica has acknowledged, as
 //! long as such a replica responds and keeps up. The crash of any single node, including the leader, therefore does not
-//! stop an otherwise healthy cluster.
+//! stop an otherwise healthy cluster. Such an entry must also be durable on the leader, so that it has two copies.
 //!
 //! The leader also never sends a witness an entry that is not yet durable on some full replica, which may be the leader
 //! itself. Otherwise all full replicas could recover from a power failure with shorter logs than the witness, which
@@ -102,6 +102,12 @@ impl<S: StateMachine> Raft<S> {
         let marked =
             self.identities.metadata.witness && !self.config.planted.is(Mutant::PromotesInPlace);
         marked || self.configuration().kind(self.id) == Kind::Witness
+    }
+
+    /// Returns `true` if this node's disk is marked as a witness's disk. The configuration does not decide what the node
+    /// stores, because a former witness on a new disk first receives the configurations from before its removal.
+    pub(crate) fn lacks_commands(&self) -> bool {
+        self.identities.metadata.witness
     }
 
     /// Returns `true` if this node's disk is empty or has the `kind` that the leader expects. Otherwise reports the

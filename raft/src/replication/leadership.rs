@@ -229,10 +229,10 @@ impl Leadership {
             return last;
         }
         let timeout = config.quorum_timeout();
-        let (mut acknowledged, mut held) = (None, LogIndex::ZERO);
+        let (mut acknowledged, mut held, mut own_end) = (None, LogIndex::ZERO, last);
         for place in effective.full_voters(peers) {
             if place == own {
-                held = held.max(durable);
+                (held, own_end) = (held.max(durable), durable);
                 continue;
             }
             let (matched, heard) = (self.followers[place].matched, self.heard[place]);
@@ -248,7 +248,8 @@ impl Leadership {
             }
         }
         let unsafely = config.planted.is(Mutant::WitnessesBeforeDisks);
-        acknowledged.unwrap_or(if unsafely { last } else { held })
+        // Otherwise the follower and a witness could commit an entry that only the follower has stored.
+        acknowledged.map(|it| it.min(own_end)).unwrap_or(if unsafely { last } else { held })
     }
 }
 

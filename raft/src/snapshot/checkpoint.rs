@@ -106,7 +106,7 @@ impl<S: StateMachine> Raft<S> {
         let none = Sessions::new();
         let sessions = if omits { &none } else { &self.replica.sessions };
         let buffer = prefix(self.log.history().at(index), sessions);
-        let source = (!self.is_witness()).then(|| S::Snapshot::take(&self.replica.machine));
+        let source = (!self.lacks_commands()).then(|| S::Snapshot::take(&self.replica.machine));
         self.counts.snapshots += 1;
         let position = Position { term, index };
         let is_awaited = self.is_snapshot_awaited();
@@ -116,7 +116,7 @@ impl<S: StateMachine> Raft<S> {
     /// Checks that a snapshot of the current state could be restored. Every snapshot is checked, because it replaces
     /// the log and may contain kinds of values that earlier snapshots did not.
     fn check_snapshot(&self) -> Result<(), Unreadable> {
-        if !self.is_witness() {
+        if !self.lacks_commands() {
             S::Snapshot::check(&self.replica.machine)?;
         }
         round_trip(&self.replica.sessions).map_err(Unreadable)

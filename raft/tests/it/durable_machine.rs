@@ -193,3 +193,22 @@ fn failure_stops_the_node_and_a_restart_names_the_command() {
         assert_stops(&mut nodes, second);
     }
 }
+
+#[test]
+fn former_witness_becomes_a_full_replica_from_the_log_or_a_snapshot() {
+    for kept in [1000, 0] {
+        let (tapes, config) = Tapes::new(false);
+        let config = config.with_snapshot_every(kept + 1).with_keep_behind(kept).with_lag_max(kept);
+        let mut nodes = Services::led(3, config.with_entries_max(2).with_witnesses([n(3)]));
+        let change = |nodes: &mut Nodes, change| {
+            let request = nodes.ask(1, Request::Change(change).into());
+            nodes.wait(request).into_released().unwrap().unwrap();
+            nodes.run(SECOND);
+        };
+        nodes.write(0..8);
+        change(&mut nodes, Change::Remove(n(3)));
+        nodes.wipe(3);
+        change(&mut nodes, Change::AddVoter(n(3)));
+        assert_eq!(tapes.of(3).bytes, Vec::from_iter(0..8));
+    }
+}

@@ -219,3 +219,17 @@ fn joining_nodes_never_found_a_cluster() {
         assert_eq!(sim.node(n(3)).unwrap().term().get(), 0);
     }
 }
+
+/// The fifth node never starts, so the operator shortens the list.
+#[test]
+fn node_of_an_abandoned_longer_list_is_no_initial_voter_after_a_restart() {
+    let mut before = ManualCluster::checked(5, plain(), 1);
+    before.settle(&[1, 2, 3, 4]);
+    let mut cluster = ManualCluster::checked(3, plain(), 2);
+    cluster.wires.clear();
+    (1..=3).for_each(|id| cluster.replace_disk(id, before.records(id).to_vec()));
+    cluster.settle(&[1, 2, 3]);
+    assert_eq!(cluster.recognition(1), MemberStatus::Voter);
+    cluster.reboot(1);
+    assert_eq!(*cluster.node(1).configuration().voters(), [1, 2, 3].map(n).into());
+}

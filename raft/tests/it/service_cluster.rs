@@ -58,6 +58,12 @@ impl<S: StateMachine> Services<S> {
         self.input(id, Input::Timer);
     }
 
+    /// Restarts the node with an empty log.
+    pub(crate) fn wipe(&mut self, id: u32) {
+        self.hosts.insert(id, Machine::default());
+        self.reboot(id);
+    }
+
     fn input(&mut self, id: u32, input: InputOf<Service<S>>) {
         let (now, host, mut out) = (self.now(), self.hosts.get_mut(&id).unwrap(), Vec::new());
         host.handle(now, input);

@@ -509,3 +509,32 @@ fn encoding_is_unchanged_without_witnesses() {
     let bytes = postcard::to_vec(&witnessed).unwrap();
     assert_eq!(postcard::from_bytes::<Configuration>(&bytes).unwrap(), witnessed);
 }
+
+/// The new disk first receives the configuration in which its node is a witness.
+#[test]
+fn former_witness_keeps_the_state_in_a_snapshot_from_before_its_removal() {
+    let config = plain().with_snapshot_every(8).with_keep_behind(100).with_entries_max(2);
+    let mut cluster = led(config, 4, 1);
+    cluster.replicate(1, 0..8, &[1, 2, 3, 4]);
+    complete_change(&mut cluster, Change::Remove(n(4)), "voters=(1 2 3)");
+    cluster.wipe(4);
+    complete_change(&mut cluster, Change::AddVoter(n(4)), "voters=(1 2 3 4)");
+    cluster.reboot(4);
+    assert!(cluster.is_up(4));
+    cluster.beat(1, &[2, 3, 4], LONG);
+    assert_eq!(cluster.values(4), cluster.values(1));
+}
+
+#[test]
+fn witness_receives_no_entry_that_only_a_follower_has_stored() {
+    let mut cluster = led(plain(), 3, 1);
+    cluster.instant_disks = false;
+    let write = cluster.write(1, 7);
+    for _ in 0..3 {
+        cluster.deliver_all(|_| true);
+        [2, 3].into_iter().for_each(|id| cluster.sync(id));
+    }
+    cluster.assert_pending(write);
+    cluster.sync(1);
+    cluster.assert_written(write);
+}
