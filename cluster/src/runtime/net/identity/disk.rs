@@ -280,22 +280,23 @@ impl Disk {
 
     /// Writes the file if anything has changed. Returns the new mark if the tick has advanced.
     pub(crate) fn save(&self) -> Result<Option<Mark>, DataDirError> {
-        let (text, mark) = {
+        let (text, mark, written) = {
             let mut state = lock(&self.state);
             let written = self.written.load(Ordering::Relaxed);
-            let has_written = std::mem::replace(&mut state.ticked_at, written) != written;
+            let has_written = state.ticked_at != written;
             let ticks = state.has_met_peer && (has_written || state.durable.is_first());
             if !std::mem::take(&mut state.is_dirty) && !has_written && !ticks {
                 return Ok(None);
             }
             let mark = ticks.then(|| state.identity.tick()).flatten();
-            (state.identity.to_string(), mark)
+            (state.identity.to_string(), mark, written)
         };
         let saved =
             self.check_file().and_then(|()| data_dir::replace(&self.directory, FILE, &text));
         let mut state = lock(&self.state);
         state.is_dirty |= saved.is_err();
         saved?;
+        state.ticked_at = written;
         state.durable = mark.unwrap_or(state.durable);
         Ok(mark)
     }
@@ -380,6 +381,22 @@ mod tests {
         disk.note_write();
         assert!(disk.save().is_err());
         assert_eq!(fs::read(&file).expect("an identity"), old);
+    }
+
+    #[test]
+    fn write_advances_the_mark_after_a_failed_save() {
+        let directory = tempfile::tempdir().unwrap();
+        let boot = BootId { incarnation: Incarnation::new(1), nonce: 1 };
+        let disk = Disk::boot(directory.path(), boot, true).unwrap();
+        disk.judge(NodeId::new(2), &[], false).unwrap();
+        let before = disk.save().unwrap().expect("the first tick");
+
+        let obstacle = directory.path().join("identity.new");
+        fs::create_dir(&obstacle).unwrap();
+        disk.note_write();
+        assert!(disk.save().is_err());
+        fs::remove_dir(obstacle).unwrap();
+        assert!(disk.save().unwrap().is_some_and(|mark| mark != before && mark == disk.mark()));
     }
 
     #[test]
