@@ -291,10 +291,14 @@ impl Kernel for Calls {
         let found =
             parts.and_then(|(machine, port)| Some((ip(machine.parse().ok()?), port.parse().ok()?)));
         let (own, port) = found.ok_or(ErrorKind::NotFound)?;
-        // In half of the runs, other machines first find an address that refuses them, as if the name also had an IPv6 address.
+        // In half of the runs, other machines also find an address that refuses them, as if the name had an IPv6 address.
         let is_remote = own != ip(self.shared.lock().state.processes[self.pid].machine);
-        let refusing = (is_remote && self.shared.seed % 2 == 1).then_some((own, 1).into());
-        Ok(refusing.into_iter().chain([(own, port).into()]).collect())
+        let (serving, refusing) = ((own, port).into(), (own, 1).into());
+        Ok(match self.shared.seed % 4 {
+            1 if is_remote => vec![refusing, serving],
+            3 if is_remote => vec![serving, refusing],
+            _ => vec![serving],
+        })
     }
 
     fn listen(&self, address: SocketAddr) -> io::Result<Fd> {

@@ -48,9 +48,18 @@ pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
 impl Address {
     /// Returns `false` for a wildcard address, for port 0, and for a name that is too long to resolve.
     pub(crate) fn is_connectable(&self) -> bool {
+        self.has_port()
+            && match &self.0 {
+                Host::Ip(address) => !address.ip().is_unspecified(),
+                Host::Name(name) => name.len() <= NAME_MAX,
+            }
+    }
+
+    /// Returns `false` for port 0, which the system replaces.
+    pub(crate) fn has_port(&self) -> bool {
         match &self.0 {
-            Host::Ip(address) => !address.ip().is_unspecified() && address.port() != 0,
-            Host::Name(name) => name.len() <= NAME_MAX && !name.ends_with(":0"),
+            Host::Ip(address) => address.port() != 0,
+            Host::Name(name) => !name.ends_with(":0"),
         }
     }
 

@@ -124,7 +124,9 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
             operator.command(0, &format!("members move {id}={}", site.address(host)))?;
         }
         if operator.slips(Mistake::OmitPeers, "the replacement lists only itself") {
-            site.start(host, &listing(id, [(id, site.address(host))]));
+            let wildcard = format!("0.0.0.0:{}", site.host(host, |it| it.port));
+            let address = if operator.coin() { site.address(host) } else { wildcard };
+            site.start(host, &listing(id, [(id, address)]));
             site.host(host, |it| it.right_line.clear());
             if operator.await_ready(host).is_ok() {
                 site.ledger().fail("a second cluster serves", format!("db-{host} is ready alone"));

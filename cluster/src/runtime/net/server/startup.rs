@@ -163,7 +163,7 @@ impl Setup {
             logging::overridden(self.here, other, &own);
         }
         // No other cluster can list a port that the system has yet to choose.
-        let is_alone = members.count() == 1 && own.is_connectable() && !file.changes.has_changes();
+        let is_alone = members.count() == 1 && own.has_port() && !file.changes.has_changes();
         let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
         let listener = listen.bind(self.resolve, self.tls.is_some() || self.insecurely)?;
         // Lock the directory before announcing a new incarnation. Otherwise peers would refuse a server that is

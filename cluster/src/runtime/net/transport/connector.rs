@@ -89,6 +89,8 @@ pub(crate) struct Connector {
     /// The reason for the last refusal. Cleared when an open connection ends with an I/O error or has lasted for
     /// `LASTED`.
     refused: Option<Reason>,
+    /// The refusal from an earlier address of the host name, while the remaining addresses are tried.
+    earlier_refusal: Option<Refused>,
     /// The time at which the connection was last opened.
     opened_at: Option<Instant>,
     /// Whether the last name lookup failed.
@@ -134,6 +136,7 @@ impl Connector {
             rest: net.limits.rest_min,
             met: false,
             refused: None,
+            earlier_refusal: None,
             opened_at: None,
             unknown: false,
             omits_extension: false,
@@ -166,7 +169,7 @@ impl Connector {
         // A refused connection at a new address does not prove that the process at the old address has exited.
         self.met &= addresses[0] == self.addresses[self.turn];
         self.at = Destination::new(addresses[0].clone(), self.net.resolve);
-        (self.addresses, self.turn) = (addresses, 0);
+        (self.addresses, self.turn, self.earlier_refusal) = (addresses, 0, None);
         self.rest = self.net.limits.rest_min;
     }
 
@@ -424,7 +427,13 @@ impl Connector {
         if !self.line.accepts_any_node() {
             logging::lost(self.net.is_peer(), self.to, &self.at, broken, is_new);
         }
+        let earlier_refusal = self.earlier_refusal.take().filter(|_| !was_open);
+        let refusal = match broken {
+            ConnectionError::Io(_) => earlier_refusal,
+            ConnectionError::Refused(refusal) => Some(refusal.clone()),
+        };
         if !was_open && let Some(address) = self.at.another() {
+            self.earlier_refusal = refusal;
             // Close the failed socket first.
             self.state = State::Backoff { until: cx.now };
             return self.connect(cx, address);
@@ -432,7 +441,9 @@ impl Connector {
         let until = cx.now + self.rng.span(self.rest / 2..=self.rest);
         self.rest = self.net.limits.rest_max.min(2 * self.rest);
         self.state = State::Backoff { until };
-        self.line.closed(&self.at, broken);
+        // A node that refuses at one address is not absent, although it does not listen on the others.
+        self.line
+            .closed(&self.at, refusal.map(ConnectionError::Refused).as_ref().unwrap_or(broken));
         if deserted && std::mem::take(&mut self.met) {
             self.line.ended();
         }
