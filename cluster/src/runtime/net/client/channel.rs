@@ -108,6 +108,11 @@ impl<N: NetNode> Channel<N> {
         lock(&self.greeted).as_ref().and_then(|it| it.roster.as_ref()).is_some_and(predicate)
     }
 
+    /// Returns the roster of a waiting node.
+    pub(crate) fn waiting_roster(&self) -> Option<Roster> {
+        lock(&self.greeted).as_ref()?.roster.clone()
+    }
+
     /// Passes the roster of a waiting node to `learn`, and opens the channel if that returns `true`.
     pub(crate) fn admit(&self, learn: impl FnOnce(&Roster) -> bool) {
         let greeted = lock(&self.greeted).take_if(|it| it.roster.is_some());

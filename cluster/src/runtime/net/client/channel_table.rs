@@ -118,9 +118,19 @@ impl<N: NetNode> ChannelTable<N> {
         if prevailing.is_some() {
             *lock(&self.lineage) = prevailing;
         }
+        // A new client learns of a recovery only from the other waiting nodes.
+        let usable = channels.iter().filter(|it| it.origin().is_some_and(is_usable));
+        let rosters = usable.filter_map(|it| it.waiting_roster());
+        let known = rosters.fold(roster.clone(), |known, it| known.merged(&it));
         for (id, channel) in members.iter().zip(channels) {
+            // A lost node whose id is listed again may lead the other lost nodes.
+            let is_lost = |origin: Origin| {
+                !origin.is_undecided() && channel.is_waiting_with(|it| known.outlives(id, it))
+            };
             match channel.origin().zip(roster.address(id)) {
-                Some((origin, address)) if !is_usable(origin) => channel.bar(address),
+                Some((origin, address)) if !is_usable(origin) || is_lost(origin) => {
+                    channel.bar(address)
+                }
                 _ => channel.admit(|roster| {
                     self.learn(roster);
                     self.latest().get(id).is_some()

@@ -63,7 +63,7 @@ impl Declaration {
     }
 
     /// Returns the version under [`REUSED`], or 0.
-    pub(super) fn reused_at(&self) -> u64 {
+    pub(crate) fn reused_at(&self) -> u64 {
         self.setting(REUSED).and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 

@@ -16,6 +16,11 @@ const ENTRIES_MAX: usize = 4 * Members::MAX;
 /// A recovery raises the versions of the lost nodes by more than this. No series of ordinary changes does.
 pub(crate) const RECOVERY_LEAP: u64 = 1 << 20;
 
+/// Returns `true` if a recovery lies between two versions of an entry.
+pub(crate) fn is_recovery(earlier: u64, later: u64) -> bool {
+    later.saturating_sub(earlier) > RECOVERY_LEAP
+}
+
 /// The entry of a node. The order of the fields determines which of two concurrent changes wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Entry {
@@ -90,7 +95,13 @@ impl Roster {
 
     /// Returns `true` if a recovery has declared `id` lost since its entry had `version`. The id may be in use again.
     pub(crate) fn has_lost_since(&self, id: NodeId, version: u64) -> bool {
-        self.version(id).saturating_sub(version) > RECOVERY_LEAP
+        is_recovery(version, self.version(id))
+    }
+
+    /// Returns `true` if a recovery has declared `sender` lost since it stored `theirs`. Its changes belong to another
+    /// history, which may have forgotten a survivor.
+    pub(crate) fn outlives(&self, sender: NodeId, theirs: &Self) -> bool {
+        self.has_lost_since(sender, theirs.version(sender))
     }
 
     /// Returns the ids of the nodes. The local node `here` is included even if it is forgotten.

@@ -45,6 +45,9 @@ impl Keeper {
     }
 
     pub(crate) fn receive(&mut self, peer: NodeId, roster: &Roster) {
+        if self.stored.outlives(peer, roster) {
+            return;
+        }
         let known = self.received.entry(peer).or_default();
         *known = std::mem::take(known).merged(&roster.changes());
     }

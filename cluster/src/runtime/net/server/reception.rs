@@ -18,6 +18,7 @@ use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::identity::declaration::Declaration;
 use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
+use crate::net::roster::entries::is_recovery;
 use crate::net::transport::connection::Connection;
 use crate::net::transport::context::NetContext;
 use crate::net::transport::frame::{self, Frame, Kind};
@@ -70,9 +71,13 @@ impl Reception {
         }
         let NetContext { cluster, pattern, limits, .. } = &*self.net;
         let Peers { roster, members, .. } = self.peers.latest();
+        // A survivor of a recovery must be able to stop this node, even if the lost nodes had forgotten it.
+        let is_survivor = theirs
+            .as_ref()
+            .is_some_and(|it| is_recovery(roster.version(self.here), it.reused_at()));
         // A peer may have been added while this node was down. Its first frames carry that change.
         let was_added = |id| {
-            listed_at > roster.version(id)
+            (listed_at > roster.version(id) || is_survivor)
                 && peers < Members::MAX
                 && !self.planted.is(Bug::RefusesAddedPeers)
         };
