@@ -161,13 +161,15 @@ impl Operator {
         let (process, machine) = (self.site.begin(host, command), self.site.machine(host));
         let most = 8 << self.rng.below(3);
         let (writes, how) =
-            (self.rng.below(most) as u32, if host == 0 { 0 } else { self.rng.below(4) });
+            (self.rng.below(most) as u32, if host == 0 { 0 } else { self.rng.below(5) });
         match how {
             2 => machine.limit_disk(Some(writes / 2)),
             3 => faults::hamper(&self.site, &process, &mut self.rng),
+            4 => machine.fail_sync_after(Some(writes / 2)),
             _ => process.kill_after_writes(Some(writes)),
         }
         let outcome = self.site.finish(&process);
+        machine.fail_sync_after(None);
         machine.limit_disk(None);
         if how == 1 {
             machine.power_off();

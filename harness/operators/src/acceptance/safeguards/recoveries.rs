@@ -1,18 +1,57 @@
 //! "A lost majority"
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
 use super::{AGE, Outcome, REFUSAL_TIMEOUT, Tester};
-use crate::acceptance::same;
+use crate::acceptance::{judge, same};
 use crate::clients::Connection;
+use crate::health;
+use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND};
 
-/// Recovers the cluster on `survivor`, and declares all nodes except `kept` lost.
-fn recover(tester: &Tester, (id, host): (Id, HostId), kept: &[(Id, HostId)]) -> Outcome {
+/// Returns the command that recovers the cluster on `id`, and declares all nodes except `kept` lost.
+fn command(tester: &Tester, id: Id, kept: &[(Id, HostId)]) -> String {
     let kept = Vec::from_iter(kept.iter().map(|it| it.0.to_string())).join(",");
-    tester.run_on(host, &format!("{} --survivors {kept}", tester.inspection(id))).map(drop)
+    format!("{} --survivors {kept}", tester.inspection(id))
+}
+
+fn recover(tester: &Tester, (id, host): (Id, HostId), kept: &[(Id, HostId)]) -> Outcome {
+    tester.run_on(host, &command(tester, id, kept)).map(drop)
+}
+
+/// Like [`recover`], but may first end the command at the earliest kill or failed sync that leaves the log changed. With
+/// several survivors, the operator may then repeat it.
+fn recover_barely(
+    tester: &mut Tester,
+    node @ (id, host): (Id, HostId),
+    kept: &[(Id, HostId)],
+) -> Outcome {
+    let (fault, repeats) = (tester.rng.below(3), kept.len() > 1 && tester.rng.below(2) == 0);
+    if fault == 0 {
+        return recover(tester, node, kept);
+    }
+    let configuration = || {
+        let output = tester.run_on(host, &tester.inspection(id))?;
+        anyhow::Ok(output.lines().find(|it| it.starts_with("its configuration")).map(str::to_owned))
+    };
+    let (before, copy) = (configuration()?, tester.copy_directory(host)?);
+    let (site, machine) = (&tester.site, tester.site.machine(host));
+    for count in 0..1000 {
+        machine.put(DATA, Some(&copy));
+        let process = site.begin(host, &command(tester, id, kept));
+        match fault {
+            1 => process.kill_after_writes(Some(count)),
+            _ => machine.fail_sync_after(Some(count)),
+        }
+        site.finish(&process);
+        machine.fail_sync_after(None);
+        if configuration()? != before {
+            return if repeats { recover(tester, node, kept) } else { Ok(()) };
+        }
+    }
+    bail!("the recovery never takes effect")
 }
 
 /// Makes the logs of the running nodes longer.
@@ -33,7 +72,7 @@ pub(super) fn check_rivals(tester: &mut Tester) -> Outcome {
     let (stopped, running) = members.split_at(count - count / 2 - usize::from(is_rivalled));
     tester.stop_all(stopped);
     sleep(AGE);
-    recover(tester, survivor, &[survivor])?;
+    recover_barely(tester, survivor, &[survivor])?;
     if !is_rivalled {
         tester.start_listed(&[survivor]);
         tester.await_ready(host)?;
@@ -63,7 +102,7 @@ pub(super) fn check_survivors(tester: &mut Tester) -> Outcome {
     write(tester)?;
     tester.stop_all(&members[1..]);
     let recovered = &survivors[..1 + tester.rng.index(2)];
-    recovered.iter().try_for_each(|&it| recover(tester, it, &survivors))?;
+    recovered.iter().try_for_each(|&it| recover_barely(tester, it, &survivors))?;
     let nodes = survivors.map(|(id, host)| site.start_once(host, &site.listing_line(id)));
     let exit = nodes[0].wait(REFUSAL_TIMEOUT);
     sleep(SECOND);
@@ -89,12 +128,49 @@ pub(super) fn check_old_copy(tester: &mut Tester) -> Outcome {
     let line = tester.site.listing_line(id);
     tester.expect_refusal(host, &line, &["old copy"])?;
     tester.stop_all(&members[1..]);
-    // An inspection changes nothing.
+    // An inspection changes nothing, and neither does a refused recovery.
     tester.run_on(host, &tester.inspection(id))?;
+    let refused = command(tester, id, &members[1..]);
+    let code = if tester.site.program == Program::Dlock { 75 } else { 1 };
+    judge(&refused, tester.site.run(host, &refused), code, &["not among the nodes to keep"])?;
+    ensure!(
+        tester.site.machine(host).copy(&format!("{DATA}/recovering")).is_none(),
+        "`{refused}` leaves a marker"
+    );
     tester.expect_refusal(host, &line, &["an earlier time"])?;
     recover(tester, survivor, &[survivor])?;
     tester.start_listed(&[survivor]);
     tester.await_ready(host)
+}
+
+/// Recovers a node that the others had forgotten, and adds one of them again with its data. That node must exit.
+pub(super) fn check_forgotten(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let (survivor, (id, host)) = (members[0], members[1]);
+    write(tester)?;
+    site.stop(survivor.1);
+    sleep(AGE);
+    tester.expect(&format!("members forget {}", survivor.0), 0, &[])?;
+    sleep(AGE);
+    tester.stop_all(&members[1..]);
+    recover(tester, survivor, &[survivor])?;
+    tester.start_listed(&[survivor]);
+    tester.await_ready(survivor.1)?;
+    tester.start_listed(&members[2..]);
+    let node = site.start_once(host, &site.listing_line(id));
+    sleep(AGE);
+    site.state().members = [survivor].into();
+    site.run(0, &format!("members add {id}={}", site.address(host)));
+    node.wait(REFUSAL_TIMEOUT);
+    node.kill();
+    let output = site.finish_node(&node).output;
+    ensure!(output.contains("declared this node lost"), "the lost node prints {output}");
+    same(
+        "the survivor's own entry",
+        health::roster(&site, survivor.1).contains_key(&survivor.0),
+        true,
+    )?;
+    tester.await_ready(survivor.1)
 }
 
 /// Gives the id of a lost node to a new machine, which is killed just after it has stored the lineage. It must not take

@@ -5,9 +5,9 @@ use platform::thread::sleep;
 use raft::program::Entries;
 
 use super::{AGE, Outcome, Tester};
-use crate::acceptance::same;
+use crate::acceptance::{judge, same};
 use crate::clients::Application;
-use crate::site::{CLUSTER, HostId, Id, SECOND, Site, WITHOUT, option};
+use crate::site::{CLUSTER, DATA, HostId, Id, SECOND, Site, WITHOUT, option};
 
 /// Returns the arguments for a node that takes no snapshot, because a snapshot would keep the effect of a command.
 fn line(site: &Site, id: Id) -> String {
@@ -39,6 +39,19 @@ fn write(tester: &Tester, key: &'static str) -> Outcome<u64> {
     committed.max().context("no node reports its commit index")
 }
 
+/// Tries a deletion while the name of its backup is taken. The refusal must not keep the node from starting.
+fn check_obstacle(tester: &Tester, (id, host): (Id, HostId), index: u64) -> Outcome {
+    let (machine, backup) = (tester.site.machine(host), format!("{DATA}/journal.before-i{index}"));
+    machine.put(&backup, machine.copy(&format!("{DATA}/journal")).as_ref());
+    let command = format!("{} --skip {index}", tester.inspection(id));
+    judge(&command, tester.site.run(host, &command), 1, &["move an earlier backup away"])?;
+    machine.put(&backup, None);
+    let node = tester.site.start_once(host, &line(&tester.site, id));
+    let exit = node.wait(AGE);
+    node.kill();
+    same(tester.site.finish_node(&node).output, exit, None)
+}
+
 /// Deletes two commands: one first on a single node, and one while a node lags. Replacements must inherit the deletions.
 pub(super) fn check(tester: &mut Tester) -> Outcome {
     let (site, mut members) = (tester.site.clone(), tester.provide(3));
@@ -62,6 +75,7 @@ pub(super) fn check(tester: &mut Tester) -> Outcome {
             tester.expect_refusal(host, &line(&site, id), &texts)?;
             tester.stop_all(&members[1..]);
         }
+        check_obstacle(tester, members[1], index)?;
         members[1..].iter().try_for_each(|&(id, host)| tester.run_on(host, &skip(id)).map(drop))?;
         start(&site, &members);
         tester.await_health()?;
