@@ -212,7 +212,8 @@ impl Leadership {
     /// `durable`.
     ///
     /// If another voting full replica responds and keeps up, the result is the highest index that such a replica has
-    /// acknowledged. Otherwise it is the highest index that is durable on any voting full replica.
+    /// acknowledged, and that a voting leader has synced too. Otherwise it is the highest index that is durable on any
+    /// voting full replica.
     ///
     /// A replica is responsive if it replied within the maximum election timeout, as for check-quorum. A replica that
     /// has not replied in this term gets only one heartbeat interval. A replica keeps up if it reaches, within that
