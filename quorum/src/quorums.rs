@@ -50,13 +50,20 @@ impl Quorums {
         self.at(level, (config.write_level(), self.write), at_own)
     }
 
-    /// Returns the quorum for the version query of a write that needs `write_quorum`. This is the default read quorum,
-    /// except that a write at a local level uses a local quorum, because it must succeed without the other datacentres.
-    pub(crate) fn query(&self, write_quorum: Needed) -> Needed {
-        match write_quorum {
-            Needed::Local { datacentre, .. } => self.spread.needed(Level::LocalQuorum, datacentre),
-            Needed::Any(_) | Needed::Each => self.read,
+    /// Returns the quorum for the version query of a write that needs `write_quorum` and promises `guarantee`.
+    ///
+    /// This is the default read quorum, which intersects all earlier writes. A convergent write at a local level uses a
+    /// local quorum instead, because it must succeed without the other datacentres.
+    pub(crate) fn query(&self, write_quorum: Needed, guarantee: Guarantee) -> Needed {
+        match (write_quorum, guarantee) {
+            (Needed::Local { .. }, Guarantee::Convergent) => self.local(),
+            _ => self.read,
         }
+    }
+
+    /// Returns a majority of the coordinator's datacentre.
+    pub(crate) fn local(&self) -> Needed {
+        self.spread.needed(Level::LocalQuorum, self.datacentre)
     }
 
     fn at(

@@ -37,7 +37,7 @@ impl Coordinator {
             return env.out.respond_now(request, Err(Error::TooLarge { bytes, limit }));
         }
         let (write_quorum, guarantee) = env.quorums.write(level, &env.config);
-        let needed = env.quorums.query(write_quorum);
+        let needed = env.quorums.query(write_quorum, guarantee);
         let place = env.placement.place(&key);
         if let Err(error) = env.admit(self.load(), place, level, [write_quorum, needed].into_iter())
         {
@@ -110,9 +110,8 @@ impl Coordinator {
     /// `acked`.
     fn is_found(&self, env: &Common, place: Place, acked: Tally) -> bool {
         let others = acked.others(env.placement.at(place).len());
-        let local = env.quorums.query(env.quorums.write(Some(Level::LocalOne), &env.config).0);
         env.is_met(place, acked, env.quorums.write)
             && !env.is_met(place, others, env.quorums.read)
-            && !env.is_met(place, others, local)
+            && !env.is_met(place, others, env.quorums.local())
     }
 }

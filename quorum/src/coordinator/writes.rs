@@ -34,7 +34,7 @@ impl Coordinator {
             Versioning::Tagged => !is_latest && !env.config.planted.is(Mutant::NoTagQuery),
             Versioning::WallClock => false,
         };
-        let query = asks.then_some(env.quorums.query(write_quorum));
+        let query = asks.then_some(env.quorums.query(write_quorum, guarantee));
         let place = env.placement.place(&key);
         if let Err(error) =
             env.admit(self.load(), place, level, [write_quorum].into_iter().chain(query))

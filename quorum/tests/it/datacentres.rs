@@ -223,3 +223,18 @@ fn hints_for_a_lost_datacentre_leave_room_for_local_hints() {
     rig.restart(n(1));
     assert_eq!((rig.node(n(1)).hint_count(), &rig.violation), (11, &None));
 }
+
+/// A local quorum does not intersect the local writes of the other datacentre.
+#[test]
+fn linearizable_local_write_supersedes_the_writes_of_another_datacentre() {
+    let mut rig = Rig::new(two().with_levels(Level::EachQuorum, Level::LocalQuorum), 6);
+    for _ in 0..3 {
+        let stays_local = |it: &Letter| match it.message {
+            Message::Query { .. } | Message::Tag { .. } => Fate::Deliver,
+            _ => cut(it),
+        };
+        rig.done_with(n(1), Request::put("key", "old"), stays_local);
+    }
+    rig.done(n(4), Request::put("key", "new"));
+    assert_eq!(rig.read(n(1), "key", all), "new");
+}
