@@ -40,7 +40,7 @@ impl Coordinator {
             return env.out.respond_now(request, Err(Error::Overloaded { operations }));
         }
         let live = env.members.iter().filter(|&node| env.counts_on(node)).collect();
-        if let Some((live, needed)) = self.missing(env, &live) {
+        if let Some((live, needed)) = missing(env, &prefix, &live) {
             env.counts.unavailable += 1;
             return env.out.respond_now(request, Err(Error::Unavailable { live, needed }));
         }
@@ -60,26 +60,13 @@ impl Coordinator {
     }
 
     fn ask_for_page(&mut self, env: &mut Env, count: u64, wanted: &Wanted, node: NodeId) {
-        let is_local = matches!(env.quorums.read, Needed::Local { .. });
+        let is_local = matches!(needed(env, &wanted.prefix), Needed::Local { .. });
         if is_local && env.peers.is_far(node) {
             return;
         }
         let op = env.op_id(count);
         let Wanted { prefix, after, max } = wanted.clone();
         env.post(node, Message::List { op, prefix, after, max });
-    }
-
-    /// Returns `None` if the `answered` nodes form a read quorum at every ring position. Otherwise returns the number
-    /// of replies and the number required at the position with the fewest replies.
-    fn missing(&self, env: &Common, answered: &BTreeSet<NodeId>) -> Option<(usize, usize)> {
-        let progress = env.placement.places().map(|(place, replicas)| {
-            let tally = Tally::matching(replicas, |node| answered.contains(&node));
-            env.progress(place, tally, env.quorums.read)
-        });
-        if env.config.planted.is(Mutant::ListsOneReplica) {
-            return progress.filter(|&(has, _)| has < 1).min();
-        }
-        progress.filter(|(has, needs)| has < needs).min()
     }
 
     pub(crate) fn on_keys(
@@ -100,7 +87,8 @@ impl Coordinator {
         } else {
             listing.pages.insert(from, Page { keys, is_last });
         }
-        if self.missing(env, &listing.pages.keys().copied().collect()).is_some() {
+        if missing(env, &listing.wanted.prefix, &listing.pages.keys().copied().collect()).is_some()
+        {
             self.listings.insert(op.count, listing);
             return;
         }
@@ -117,7 +105,8 @@ impl Coordinator {
             if env.now.monotonic >= listing.deadline {
                 env.counts.timeouts += 1;
                 let answered = listing.pages.keys().copied().collect();
-                let (replied, needed) = self.missing(env, &answered).unwrap_or_default();
+                let (replied, needed) =
+                    missing(env, &listing.wanted.prefix, &answered).unwrap_or_default();
                 env.out.respond_now(listing.request, Err(Error::TimedOut { replied, needed }));
                 continue;
             }
@@ -139,6 +128,26 @@ impl Coordinator {
             self.ask_for_keys(env, listing);
         }
     }
+}
+
+/// Returns the quorum that intersects the writes of the keys with `prefix`. Cells are written to a majority, whatever W is.
+fn needed(env: &Common, prefix: &Key) -> Needed {
+    let is_promised = env.config.guarantee() != Guarantee::Convergent;
+    if prefix.is_cell() && is_promised { env.majority() } else { env.quorums.read }
+}
+
+/// Returns `None` if the `answered` nodes form the quorum at every ring position. Otherwise returns the number
+/// of replies and the number required at the position with the fewest replies.
+fn missing(env: &Common, prefix: &Key, answered: &BTreeSet<NodeId>) -> Option<(usize, usize)> {
+    let needed = needed(env, prefix);
+    let progress = env.placement.places().map(|(place, replicas)| {
+        let tally = Tally::matching(replicas, |node| answered.contains(&node));
+        env.progress(place, tally, needed)
+    });
+    if env.config.planted.is(Mutant::ListsOneReplica) {
+        return progress.filter(|&(has, _)| has < 1).min();
+    }
+    progress.filter(|(has, needs)| has < needs).min()
 }
 
 /// Merges the nodes' pages over the key range that all pages cover. Returns the keys that have a value, and the end of

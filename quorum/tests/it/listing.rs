@@ -62,3 +62,11 @@ fn listing_retries_silent_nodes_and_fails_without_a_quorum() {
     let refused = rig.request(n(1), list("", 10));
     assert_eq!(rig.answer(refused), Some(&Err(Error::Unavailable { live: 1, needed: 2 })));
 }
+
+/// A cell is written to a majority, whatever W is.
+#[test]
+fn listing_of_cells_needs_a_majority_although_reads_need_one_replica() {
+    let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3).with_hints_max(0), 3);
+    rig.done_with(n(1), Request::put(Key::cell("new"), "value"), among(&[n(1), n(2)]));
+    assert_eq!(rig.list_all(n(3), &Key::cell(""), 10), [Key::cell("new")]);
+}
