@@ -373,6 +373,8 @@ impl Router {
             Message::Pending { .. } if env.layouts.next.is_some() => {}
             // A rebuilding node may not know yet which operation ids its lost disk has used.
             Message::Pending { .. } if !env.is_whole() => {}
+            // The next boot would start the same incarnation again, below the fence.
+            Message::Pending { .. } if !env.is_named() => {}
             Message::Pending { op } => {
                 let (next, scan) = (env.next_op(), repair.anti_entropy().op());
                 let oldest = coordinator.oldest_op(env).into_iter().chain(scan).min();

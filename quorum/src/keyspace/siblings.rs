@@ -200,7 +200,12 @@ pub(crate) fn merge(one: &Entry, other: &Entry) -> Entry {
     let (older_state, newer_state) = (State::of(older), State::of(newer));
     match newer_state.known.has_all(&older_state.known) {
         true => newer.clone(),
-        false => older_state.merge(newer_state).into_entry(),
+        false => {
+            // Corrupt contexts can add up to a counter that no replica would accept, even from its own log.
+            let Entry { version, value } = older_state.merge(newer_state).into_entry();
+            let counter = version.counter().min(Version::COUNTER_MAX);
+            Entry { version: Version::new(counter, version.writer(), version.op()), value }
+        }
     }
 }
 
@@ -224,4 +229,18 @@ pub(crate) fn shown(entry: &Entry, now: Now) -> Entry {
 /// Returns `true` if `entry` has at least one unexpired value.
 pub(crate) fn has_any(entry: &Entry, now: Now) -> bool {
     State::of(entry).values.iter().any(|it| it.lasts(now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merge_of_valid_states_with_corrupt_contexts_is_valid() {
+        let [one, other] = [1, 2].map(|node| {
+            let dots = (0..20_000).map(|it| ((NodeId::new(node), Incarnation::new(it)), COUNT_MAX));
+            State { known: Known(dots.collect()), values: Vec::new() }.into_entry()
+        });
+        assert!([&one, &other, &merge(&one, &other)].iter().all(|it| it.version.is_credible()));
+    }
 }

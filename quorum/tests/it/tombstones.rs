@@ -174,3 +174,12 @@ fn rebuilding_node_reports_no_fence() {
     rig.wipe(n(1));
     assert_eq!(rig.tell(2, Message::Pending { op: OP }), []);
 }
+
+/// After a power loss, the node would use that incarnation again, with operation numbers below the fence.
+#[test]
+fn node_reports_no_fence_in_an_incarnation_that_is_not_durable() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.set_sync(Sync::Never);
+    rig.tell(2, Message::Outlived { incarnation: rig.node(n(1)).incarnation() });
+    assert_eq!(rig.tell(2, Message::Pending { op: OP }), []);
+}
