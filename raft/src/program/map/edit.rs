@@ -1,13 +1,14 @@
 //! The write operations of the map.
 
 use bytes::Bytes;
+use raft::StateMachine;
 use resp::{float, integer};
 
 use super::keys::{Held, Keys};
 use super::pair::Pair;
 use super::reservations::Ticket;
 use super::touched::STRIPES;
-use super::{ExpireIf, Lifetime, Map, Millis, Outcome, ReplySize, When, Write};
+use super::{Batch, ExpireIf, Lifetime, Map, Millis, Outcome, ReplySize, When, Write};
 
 /// The number of significant decimal digits that survive a round trip through an `f64`.
 const DIGITS: usize = 15;
@@ -85,6 +86,7 @@ impl Map {
             Write::StopIfFull => Outcome::Done,
             Write::Expire { key, lifetime, when } => self.expire_at(key, *lifetime, *when),
             Write::Rename { from, to, when } => self.rename(from, to, *when),
+            Write::Flush if self.held.len() == 0 => Outcome::Done,
             Write::Clear | Write::Flush => {
                 let keys = std::mem::take(&mut self.held);
                 // With more keys than stripes, iterating would be slow and would touch most stripes anyway.
@@ -93,7 +95,11 @@ impl Map {
                 } else {
                     self.touched.touch_all();
                 }
-                self.cleared.push((keys, std::mem::take(&mut self.deadlines)));
+                let deadlines = std::mem::take(&mut self.deadlines);
+                // The empty partitions of a small map take more memory than its keys.
+                if keys.len() > super::DROPPED_MORE {
+                    self.cleared.push((keys, deadlines));
+                }
                 Outcome::Done
             }
             Write::Look(wanted) => {
@@ -153,13 +159,14 @@ impl Map {
         old.filter(|old| old.until().is_none_or(|until| until > self.now))
     }
 
-    /// Frees some of the flushed keys. Freeing them all at once would take too long.
-    pub(super) fn let_go(&mut self) {
-        const PARTS: usize = 16;
+    /// Frees some of the flushed keys, and more than `batch` can add. Freeing them all at once would take too long.
+    pub(super) fn let_go(&mut self, batch: &Batch) {
+        /// A lower bound on the size that a key adds to a batch, halved because the key may have a deadline.
+        const BYTES_PER_ITEM: usize = 8;
         let Some((keys, deadlines)) = self.cleared.last_mut() else { return };
-        let are_keys_left = (0..PARTS).all(|_| keys.pop_part(|_, _| {}));
-        let are_deadlines_left = (0..super::DROPPED_MORE).all(|_| deadlines.pop_first().is_some());
-        if !are_keys_left && !are_deadlines_left {
+        let mut left = super::DROPPED_MORE + Self::size_of(batch) / BYTES_PER_ITEM;
+        while left > 0 && keys.pop_part(|_, _| left = left.saturating_sub(1)) {}
+        if !(0..left).all(|_| deadlines.pop_first().is_some()) {
             self.cleared.pop();
         }
     }
@@ -308,13 +315,24 @@ mod tests {
     #[test]
     fn flushed_keys_are_freed_over_many_batches() {
         let mut map = Map::default();
-        map.put(Pair::lasting(b"k", b"v", Some(5)));
+        (0..60_000_u32).for_each(|it| _ = map.put(Pair::lasting(&it.to_le_bytes(), b"v", Some(5))));
         map.write(&Write::Flush, &mut ReplySize::default());
         let batches = (0..10_000).position(|_| {
-            map.let_go();
+            map.let_go(&Batch { now: 0, writes: Vec::new() });
             map.cleared.is_empty()
         });
         assert!(batches > Some(100), "{batches:?}");
+    }
+
+    #[test]
+    fn frequent_flushes_do_not_accumulate() {
+        for count in [0, 1, 2_000_u32] {
+            let mut map = Map::default();
+            let pairs = (0..count).map(|it| Pair::new(&it.to_le_bytes(), b"v")).collect();
+            let batch = Batch { now: 0, writes: vec![Write::SetAll(pairs), Write::Flush] };
+            (1..=10).for_each(|index| _ = map.apply(raft::LogIndex::new(index), &batch));
+            assert!(map.cleared.len() <= 1, "{count} keys");
+        }
     }
 
     #[test]

@@ -373,7 +373,7 @@ impl StateMachine for Map {
     fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Outcome> {
         self.touched.advance(index.get());
         self.advance(batch.now);
-        self.let_go();
+        self.let_go(batch);
         self.expire(batch.writes.len() + platform::limit("expired keys", DROPPED_MORE, 1..=4));
         let (mut outcomes, mut bytes) = (Vec::with_capacity(batch.writes.len()), 0);
         for write in &batch.writes {
