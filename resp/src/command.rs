@@ -74,6 +74,15 @@ impl Command {
         }
     }
 
+    /// Returns `true` if the reply may contain stored values.
+    pub(crate) fn returns_values(&self) -> bool {
+        match self {
+            Self::Set { returns_old, .. } => *returns_old,
+            Self::Own { name: "GETDEL" | "GETEX" | "GETSET" | "SET", .. } => true,
+            _ => self.reads(),
+        }
+    }
+
     /// Returns the keys that the command names. A command without keys, such as `SCAN`, may access any key.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let (one, many, pairs, own): (_, &[Vec<u8>], &[_], _) = match self {

@@ -20,8 +20,8 @@ const REREADS_MAX: usize = REPLY_MAX / VALUE;
 /// Commands that share a key run sequentially, in request order. A command without keys, such as `SCAN`, runs alone.
 /// Replies are added in request order.
 ///
-/// No command is taken while `max` keys are in flight. Reads are limited further so that their values fit into the
-/// rest of the reply buffer, assuming that each value is as long as the longest reply so far.
+/// No command is taken while `max` keys are in flight. Commands that return values are limited further so that these fit
+/// into the rest of the reply buffer, assuming that each value is as long as the longest reply so far.
 ///
 /// `begin` is called for each command, in order. The returned future is first polled when no earlier unfinished command
 /// shares a key with it. After [`TURN_MAX`], the client yields to other clients.
@@ -39,10 +39,10 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
         let reads_max = (pipeline.room() / longest.unwrap_or(VALUE)).max(1);
         while in_flight.keys < max.max(1) && in_flight.rereads < REREADS_MAX {
             let may_begin = |next: &Command| {
-                in_flight.admits(next) && (!next.reads() || in_flight.reads < reads_max)
+                in_flight.admits(next) && (!next.returns_values() || in_flight.reads < reads_max)
             };
             let Some(command) = pipeline.take_if(may_begin) else { break };
-            let (keys, reads) = (in_flight.hashes(&command), command.reads());
+            let (keys, reads) = (in_flight.hashes(&command), command.returns_values());
             let work = begin(&mut pipeline.session, command);
             under_way.extend(in_flight.add(keys, reads, work).map(carry_out));
         }
@@ -68,9 +68,9 @@ struct InFlight<W> {
     /// For each key, the last unfinished step that uses the key, and whether that step or an earlier step reads it.
     last: HashMap<u64, (usize, bool)>,
     hasher: RandomState,
-    /// The number of read-only steps.
+    /// The number of steps that return values.
     reads: usize,
-    /// The number of read-only steps that wait for an earlier read of the same key.
+    /// The number of those steps that wait for an earlier read of the same key.
     rereads: usize,
     /// The total number of keys in all steps.
     keys: usize,
@@ -307,6 +307,14 @@ mod tests {
     #[test]
     fn buffered_replies_count_against_the_reads_in_flight() {
         let asked: Vec<_> = (0..12).map(|key| format!("GET {key}")).collect();
+        let asked: Vec<_> = asked.iter().map(|line| &**line).collect();
+        let steps: Vec<(usize, &[usize])> = (0..8).map(|end| (end, &[][..])).collect();
+        check(VALUE, &asked, 99, &Vec::from_iter(0..8), &steps);
+    }
+
+    #[test]
+    fn writes_that_return_values_are_limited_like_reads() {
+        let asked: Vec<_> = (0..12).map(|key| format!("SET {key} 1 NX GET")).collect();
         let asked: Vec<_> = asked.iter().map(|line| &**line).collect();
         let steps: Vec<(usize, &[usize])> = (0..8).map(|end| (end, &[][..])).collect();
         check(VALUE, &asked, 99, &Vec::from_iter(0..8), &steps);
