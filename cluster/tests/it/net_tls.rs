@@ -483,6 +483,7 @@ fn mistakes_in_openssl_commands_are_named_with_their_remedy() {
         $new ed25519 $leaf -keyout right.key -out right.pem
         $new ec -pkeyopt ec_paramgen_curve:P-521 $leaf -keyout curve.key -out curve.pem
         $new ed25519 $leaf -addext extendedKeyUsage=serverAuth -keyout usage.key -out usage.pem
+        $new ed25519 $leaf -addext extendedKeyUsage=clientAuth -keyout client.key -out client.pem
         $new ed25519 $signed -addext basicConstraints=CA:TRUE -keyout issuer.key -out issuer.pem";
     let made = Command::new("sh").args(["-ec", script]).current_dir(&directory).output().unwrap();
     assert!(made.status.success(), "{made:?}");
@@ -502,4 +503,6 @@ fn mistakes_in_openssl_commands_are_named_with_their_remedy() {
         let _node = single_server(load(name).unwrap());
         assert!(news::told(&[&format!("{name}.pem"), remedy]).is_some(), "{name}");
     }
+    let _node = single_server(load("client").unwrap());
+    assert!(news::told(&["client.pem", "serverAuth,clientAuth"]).is_some());
 }

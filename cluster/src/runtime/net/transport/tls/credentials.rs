@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use platform::fs::{self, Mode};
-use rustls::client::{Resumption, verify_server_name};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -166,9 +166,20 @@ impl Credentials {
                 self.paths()[0].display()
             )),
             Ok(_) | Err(_) => lock(&self.hosts).iter().try_for_each(|host| {
-                let named =
-                    ParsedCertificate::try_from(own).and_then(|it| verify_server_name(&it, host));
-                named.map_err(|_| format!("it lacks the DNS name {}", host.to_str()))
+                let parsed = ParsedCertificate::try_from(own).map_err(|it| remedy::explain(&it))?;
+                verify_server_name(&parsed, host)
+                    .map_err(|_| format!("it lacks the DNS name {}", host.to_str()))?;
+                // A node also accepts connections.
+                let algorithms =
+                    loaded.connecting.crypto_provider().signature_verification_algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    &loaded.roots,
+                    intermediates,
+                    now,
+                    algorithms,
+                )
+                .map_err(|it| remedy::explain(&it))
             }),
         }
     }
