@@ -66,10 +66,15 @@ where
         node: NodeId,
     ) -> Result<Vec<NodeId>, ChangeError> {
         self.check_support(node)?;
-        let begun = platform::now();
+        let (begun, mut has_begun) = (platform::now(), false);
         loop {
-            let response = self.caller.ask(change(node).into_request(), self.timeout).wait()?;
-            match VoterReply::from_response(response) {
+            let response = match self.caller.ask(change(node).into_request(), self.timeout).wait() {
+                Err(_) if has_begun => return Err(ChangeError::Incomplete),
+                response => VoterReply::from_response(response?),
+            };
+            // The leader may have stored the new voters.
+            has_begun |= matches!(response, Some(VoterReply::Pending));
+            match response {
                 Some(VoterReply::Voters { voters, .. }) => return Ok(voters),
                 Some(VoterReply::InvalidCount) => return Err(ChangeError::InvalidCount),
                 _ if platform::since(begun) < self.timeout => platform::thread::sleep(POLL),

@@ -78,6 +78,14 @@ fn joining_needs_the_certificate_of_the_new_node() {
     assert!(join("bob").unwrap_err().to_string().contains("lacks the role `admin`"));
     let second = join("n2.orders").unwrap();
     assert_eq!(ask(&*second.port().unwrap(), 1, Ask::Heard), Ok(Answer::Heard(Vec::new())));
+
+    // `members forget` may run on the leaving machine, and connects again after the change.
+    let connect = || {
+        let builder = Remote::<Scribe>::builder(orders(), [(n(1), first.addr())]);
+        builder.tls(certificate(&authority, "n2.orders")).connect().unwrap()
+    };
+    connect().change_roster(&RosterChange::Forget(n(2)), LONG).unwrap();
+    assert_eq!(ask(&*connect(), 1, Ask::Heard), Ok(Answer::Heard(Vec::new())));
 }
 
 #[test]

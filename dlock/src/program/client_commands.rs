@@ -66,8 +66,9 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn readmit(&self) -> anyhow::Result<()> {
-        NewMember::from(self.node).relist::<LockNode>(&self.cluster)?;
-        self.admit(true)
+        let node = NewMember::from(self.node);
+        let is_relisted = node.relist::<LockNode>(&self.cluster)?;
+        self.admit(true).inspect_err(|_| node.report_unfinished(is_relisted))
     }
 
     /// `checks_id` is `false` if the node has just been listed, so that some servers may not know it yet.

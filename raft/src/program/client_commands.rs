@@ -216,7 +216,8 @@ impl Members {
     }
 
     fn add(&self, node: &NewMember, change: impl Fn(NodeId) -> Change) -> anyhow::Result<()> {
-        let is_new = node.relist::<Raft<Map>>(&self.whom)? || node.address.is_some();
+        let is_relisted = node.relist::<Raft<Map>>(&self.whom)?;
+        let is_new = is_relisted || node.address.is_some();
         let id = node.list::<Raft<Map>>(&self.whom)?;
         // The leader may not have received the address yet, or may still be connecting to the node.
         let is_transient = |error: &anyhow::Error| {
@@ -228,7 +229,7 @@ impl Members {
         };
         self.whom
             .retry(|| self.change(change(id)), is_transient)
-            .inspect_err(|_| node.report_unfinished())
+            .inspect_err(|_| node.report_unfinished(is_relisted))
     }
 
     /// Commits `change`, and renews the voters that it names if they run with a new disk.

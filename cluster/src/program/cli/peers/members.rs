@@ -81,8 +81,9 @@ impl MembersArgs {
     ) -> Result<(), E> {
         match &self.command {
             MemberCommand::Add { node } => {
-                node.relist::<N>(&self.cluster)?;
-                add(node.list::<N>(&self.cluster)?).inspect_err(|_| node.report_unfinished())
+                let is_relisted = node.relist::<N>(&self.cluster)?;
+                add(node.list::<N>(&self.cluster)?)
+                    .inspect_err(|_| node.report_unfinished(is_relisted))
             }
             MemberCommand::Move { node: Named { id, address } } => {
                 Ok(self.cluster.change_roster::<N>(&RosterChange::Move(*id, address.clone()))?)
@@ -133,8 +134,10 @@ impl NewMember {
     }
 
     /// Reports on standard error that the effect of [`list`](Self::list) remains, after the protocol's step has failed.
-    pub fn report_unfinished(&self) {
-        if let Self { id, address: Some(_) } = self {
+    /// `is_relisted` is the result of [`relist`](Self::relist).
+    pub fn report_unfinished(&self, is_relisted: bool) {
+        let Self { id, address } = self;
+        if is_relisted || address.is_some() {
             crate::complain!(
                 "{id} stays listed: run the command again, or `members forget {}`. The next step failed:",
                 id.get()

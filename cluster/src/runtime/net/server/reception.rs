@@ -170,8 +170,11 @@ impl Reception {
                 return Err(std::io::Error::other("the node is checking its recovery").into());
             }
             Initiator::Client => {
-                let role =
-                    self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));
+                let role = self.roles.of(
+                    connection,
+                    cluster,
+                    node.into_iter().chain(roster.entries().map(|it| it.0)),
+                );
                 let (connection, profile) =
                     (Arc::clone(connection), ClientProfile { role, is_extended });
                 declaration = self.admission.disk().map(|it| Declaration::for_client(it.origin()));
