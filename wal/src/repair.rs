@@ -129,6 +129,11 @@ impl<F: Files> Recovery<'_, F> {
         let kept_end = std::mem::replace(&mut active.end, end);
         write_frame(self.files, &mut active, Kind::Mark, self.expected, self.floor, &[])?;
         active.end = kept_end;
+        // An old frame that follows the gap directly would prove it too.
+        let next = format::align_up(stop.at + GAP_LEN, header.align);
+        if unreadable.as_ref().is_none_or(|pages| !pages.contains(&next)) {
+            wipe_out(self.files, &active, next, next + 8)?;
+        }
         // An unreadable page cannot be partially written, so overwrite such pages completely.
         if let Some(pages) = unreadable {
             wipe_out(self.files, &active, pages.start, pages.end)?;

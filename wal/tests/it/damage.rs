@@ -468,8 +468,17 @@ fn inconsistent_fields_are_rejected_despite_a_valid_checksum() -> Result<()> {
 /// A failed sync leaves its pages readable, so the second repair sees writes that are not on the disk.
 #[test]
 fn records_after_a_repeated_repair_survive_a_power_loss() {
-    let damages: [fn(&SimDirectory); 3] = [
+    let damages: [fn(&SimDirectory); 4] = [
         |directory| damage_second(directory, |bytes| bytes[80] ^= 1),
+        // The gap has the length of the last batch, so the closing mark follows it.
+        |directory| {
+            let options = one_segment(&small()).align(4096);
+            let steps = [Append(100), Sync, Append(100), Close];
+            let closed = World::after(5, options, &steps).expect("a log").directory;
+            directory.names().iter().for_each(|name| directory.take(name));
+            directory.put(FIRST, &closed.contents(FIRST).expect("the file exists"));
+            edit(directory, FIRST, |bytes| bytes[3 * 4096 + 80] ^= 1);
+        },
         |directory| (3..6).for_each(|id| directory.take(&format!("segment-{id:020}"))),
         // The discarded frames extend beyond the page of the gap.
         |directory| {
