@@ -163,11 +163,20 @@ impl Map {
     pub(super) fn let_go(&mut self, batch: &Batch) {
         /// A lower bound on the size that a key adds to a batch, halved because the key may have a deadline.
         const BYTES_PER_ITEM: usize = 8;
-        let Some((keys, deadlines)) = self.cleared.last_mut() else { return };
+        if self.cleared.is_empty() {
+            return;
+        }
         let mut left = super::DROPPED_MORE + Self::size_of(batch) / BYTES_PER_ITEM;
-        while left > 0 && keys.pop_part(|_, _| left = left.saturating_sub(1)) {}
-        if !(0..left).all(|_| deadlines.pop_first().is_some()) {
-            self.cleared.pop();
+        while left > 0
+            && let Some((keys, deadlines)) = self.cleared.last_mut()
+        {
+            if keys.pop_part(|_, _| left = left.saturating_sub(1)) {
+                continue;
+            }
+            match deadlines.pop_first() {
+                Some(_) => left -= 1,
+                None => drop(self.cleared.pop()),
+            }
         }
     }
 
@@ -329,9 +338,10 @@ mod tests {
         for count in [0, 1, 2_000_u32] {
             let mut map = Map::default();
             let pairs = (0..count).map(|it| Pair::new(&it.to_le_bytes(), b"v")).collect();
-            let batch = Batch { now: 0, writes: vec![Write::SetAll(pairs), Write::Flush] };
+            let pair = [Write::SetAll(pairs), Write::Flush];
+            let batch = Batch { now: 0, writes: [pair.clone(), pair].concat() };
             (1..=10).for_each(|index| _ = map.apply(raft::LogIndex::new(index), &batch));
-            assert!(map.cleared.len() <= 1, "{count} keys");
+            assert!(map.cleared.len() <= 2, "{count} keys");
         }
     }
 
