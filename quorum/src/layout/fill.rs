@@ -142,6 +142,7 @@ impl LayoutManager {
             Some(_) => return self.send_layouts(env, from, true),
         };
         let collected = replica.collected().clone();
-        env.out.send_now(from, Message::Page { op, entries, is_last, collected });
+        // The fetching node relies on this node to remember the change after a power loss.
+        env.post(from, Message::Page { op, entries, is_last, collected });
     }
 }

@@ -9,9 +9,9 @@ use quorum::{Config, LayoutStatus, Message, Replica, Reply, Request};
 
 use crate::oceans;
 use crate::replies::decoded;
-use crate::rig::{Rig, gauge, n};
+use crate::rig::{Rig, Sync, gauge, n};
 use crate::simulation::{crash, restart, up};
-use crate::wire::{Fate, Letter, all, among, dropping};
+use crate::wire::{Fate, Letter, all, among, delaying, dropping};
 
 const KEYS: u32 = 200;
 const A_WHILE: Duration = Duration::from_secs(2);
@@ -492,4 +492,19 @@ fn change_waits_for_a_node_that_has_missed_the_last_change() {
     assert!(refusal.contains("n3 has not completed the last change"), "{refusal}");
     rig.run(A_WHILE, all);
     assert_eq!(changed(&mut rig, 1, &[1, 3, 4]).refused, None);
+}
+
+/// After a power loss, the source would serve the old layout alone, although the change has completed without it.
+#[test]
+fn source_sends_no_page_before_it_has_synced_the_change() {
+    let mut rig = filled(3);
+    rig.grow(4);
+    rig.run(A_WHILE, all);
+    rig.request(n(2), change(&[1, 2, 4]));
+    rig.deliver(delaying(|it| it.to == n(1)));
+    rig.set_sync(Sync::Never);
+    let letters = Vec::from_iter(rig.wire.drain(..).filter(|it| it.from == n(4)));
+    assert!(letters.iter().any(|it| matches!(it.message, Message::Fetch { .. })), "{letters:?}");
+    letters.into_iter().for_each(|it| rig.hand_over(it));
+    assert!(!rig.wire.iter().any(|it| matches!(it.message, Message::Page { .. })));
 }
