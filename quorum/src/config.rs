@@ -155,7 +155,8 @@ impl Config {
     /// Assigns each node to one datacentre. N becomes the sum of the datacentres' [replication
     /// factors](Datacentre::with_replication).
     ///
-    /// Requests at local levels do not wait for other datacentres. Requests at other levels take one or two round trips
+    /// Requests at local levels do not wait for other datacentres, except that a write which is not convergent first
+    /// queries a read quorum. Requests at other levels take one or two round trips
     /// between datacentres, so set the [timeout](Config::with_timeout) to at least one second. With such a timeout,
     /// every write is sent once to each remote datacentre and forwarded within it. With a shorter timeout, only writes
     /// at local levels are forwarded. A node in another datacentre is [suspected](Config::with_suspect_after) after one

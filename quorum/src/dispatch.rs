@@ -140,7 +140,9 @@ impl Router {
     }
 
     fn request(&mut self, env: &mut Env, id: RequestId, body: Request) {
-        if body.access() == Access::Write && env.is_excluded() {
+        let reads_keys =
+            matches!(body, Request::Get { .. } | Request::Read { .. } | Request::List { .. });
+        if (reads_keys || body.access() == Access::Write) && env.is_excluded() {
             return env.out.respond_now(id, Err(Error::EXCLUDED));
         }
         let write = |value| Change::Write { value, condition: None, time_to_live: None };

@@ -373,7 +373,7 @@ impl Common {
         counted >= needed
     }
 
-    /// Returns `true` if the node must reject writes. See [`Peers::is_excluded`].
+    /// Returns `true` if the node must reject reads and writes. See [`Peers::is_excluded`].
     pub(crate) fn is_excluded(&self) -> bool {
         self.peers.is_excluded(|| self.layouts.current.nodes().into_iter().collect())
     }

@@ -86,12 +86,12 @@ pub enum ErrorKind {
     TooLarge,
     /// The store reserves the key for its own use.
     ReservedKey,
-    /// The node rejects writes, because its peers refuse it, for example after its removal. Another node may serve the write.
+    /// The node rejects reads and writes, because its peers refuse it, for example after its removal. Another node may serve them.
     Excluded,
 }
 
 /// The reason for [`Error::EXCLUDED`].
-pub(crate) const EXCLUDED: &str = "the node rejects writes, because a peer does not list it or has other settings, and no \
+pub(crate) const EXCLUDED: &str = "the node rejects requests, because a peer does not list it or has other settings, and no \
     majority replies: stop the node if it was removed or replaced, or correct the options that differ";
 
 fn unavailable(live: usize, needed: usize) -> String {

@@ -99,6 +99,14 @@ impl Layout {
         Ok(Self { weights, ..Self::new(self.number + 1, nodes, config) })
     }
 
+    /// Returns a node that is in different datacentres in the two layouts.
+    fn moved_in(&self, next: &Self) -> Option<NodeId> {
+        let pairs = self.datacentres.iter().zip(&next.datacentres);
+        let mut leaving =
+            pairs.flat_map(|(old, new)| old.nodes().filter(|&it| new.zone_of(it).is_none()));
+        leaving.find(|&node| next.contains(node))
+    }
+
     /// Returns the same placement under the next layout number. An aborted change ends with this layout.
     fn renumbered(&self) -> Self {
         Self { number: self.number + 1, ..self.clone() }

@@ -28,6 +28,13 @@ impl Config {
         }
     }
 
+    /// Returns `true` if the guarantee needs a quorum of each write in every datacentre, or in the coordinator's.
+    pub(crate) fn relies_on_datacentres(&self) -> bool {
+        let is_local = |level| matches!(level, Level::LocalOne | Level::LocalQuorum);
+        self.spread().meet_everywhere(self.read_level, self.write_level)
+            && (is_local(self.read_level) || is_local(self.write_level))
+    }
+
     /// Returns the strongest guarantee that a request in `keyspace` can get at any level.
     pub fn best_guarantee(&self, keyspace: Keyspace) -> Guarantee {
         let do_writes_overlap =

@@ -132,8 +132,7 @@ impl Coordinator {
 
 /// Returns the quorum that intersects the writes of the keys with `prefix`. Cells are written to a majority, whatever W is.
 fn needed(env: &Common, prefix: &Key) -> Needed {
-    let is_promised = env.config.guarantee() != Guarantee::Convergent;
-    if prefix.is_cell() && is_promised { env.majority() } else { env.quorums.read }
+    if prefix.is_cell() { env.majority() } else { env.quorums.read }
 }
 
 /// Returns `None` if the `answered` nodes form the quorum at every ring position. Otherwise returns the number

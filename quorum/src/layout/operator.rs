@@ -113,6 +113,13 @@ impl LayoutManager {
         if next.is_like(current) {
             return Ok(Plan::Keep);
         }
+        // The node would fetch nothing, although it counts towards the quorum of another datacentre.
+        if let Some(node) = current.moved_in(&next).filter(|_| env.config.relies_on_datacentres()) {
+            return Err(format!(
+                "{node} would move to another datacentre, where local quorums could miss writes: correct its datacentre, or \
+                 remove it in one change and add it in the next"
+            ));
+        }
         if self.is_tidying() {
             return Err(format!(
                 "{} is still dropping keys from the last change{TRY_AGAIN}",

@@ -238,3 +238,20 @@ fn linearizable_local_write_supersedes_the_writes_of_another_datacentre() {
     rig.done(n(4), Request::put("key", "new"));
     assert_eq!(rig.read(n(1), "key", all), "new");
 }
+
+#[test]
+fn node_changes_its_datacentre_only_if_the_guarantee_needs_no_local_quorum() {
+    for (read, is_refused) in [(Level::LocalQuorum, true), (Level::Quorum, false)] {
+        let mut rig = Rig::new(two().with_levels(read, Level::EachQuorum), 6);
+        let swapped =
+            [("east", [1, 2, 4]), ("west", [3, 5, 6])].map(|it| Datacentre::new(it.0, it.1.map(n)));
+        rig.config = rig.config.clone().with_datacentres(swapped);
+        rig.power_cycle();
+        rig.run(NOTICED, all);
+        let change = rig.request(n(1), Request::layout(Some(Vec::from_iter((1..=6).map(n)))));
+        rig.run(2 * NOTICED, all);
+        let status: quorum::LayoutStatus = crate::replies::decoded(&rig.reply(change));
+        let names_cause = status.refused.is_some_and(|it| it.contains("another datacentre"));
+        assert_eq!((names_cause, status.number), (is_refused, 2 - u64::from(is_refused)));
+    }
+}

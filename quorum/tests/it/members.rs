@@ -6,7 +6,7 @@ use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, Members, Node};
 use quorum::{Config, Repair, Replica, Request};
 
-use crate::rig::{gauge, n};
+use crate::rig::{Rig, gauge, n};
 
 fn run(sim: &mut Sim<Replica>) {
     let until = sim.now() + Duration::from_secs(3);
@@ -89,5 +89,17 @@ fn hint_of_a_node_that_a_collection_did_not_wait_for_resurrects_no_key() {
         assert_eq!((entries(&sim), gauge(sim.node(n(4)).unwrap(), "hints")), (0, 0), "{has_fence}");
         step(&mut sim, 4, vec![Request::put("key 0", "new")]);
         assert_eq!(entries(&sim), 3, "the node can write again");
+    }
+}
+
+#[test]
+fn node_that_its_peers_refuse_serves_no_reads() {
+    let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 3);
+    rig.done(n(1), Request::put("key", "value"));
+    [1, 2].into_iter().for_each(|peer| rig.exclude(n(3), n(peer)));
+    for request in [Request::get("key"), crate::replies::list("", 10)] {
+        let request = rig.send(n(3), request, crate::wire::among(&[]));
+        let kind = rig.answer(request).and_then(|it| it.as_ref().err()).map(|it| it.kind());
+        assert_eq!(kind, Some(quorum::ErrorKind::Excluded));
     }
 }

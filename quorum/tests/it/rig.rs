@@ -281,6 +281,13 @@ impl Rig {
         self.wire.drain(..).map(|letter| letter.message).collect()
     }
 
+    /// Tells the node `id` that `peer` does not list it.
+    pub(crate) fn exclude(&mut self, id: NodeId, peer: NodeId) {
+        let now = self.clocks(id);
+        let node = self.machines.get_mut(&id).and_then(Machine::node_mut).expect("it runs");
+        node.on_refused(now, peer, true, &mut cluster::Effects::new());
+    }
+
     /// Stores an entry on n1 alone.
     pub(crate) fn store(&mut self, key: impl Into<Key>, entry: Entry) -> Vec<Message> {
         self.tell(2, Message::Store { op: OP, key: key.into(), entry })
