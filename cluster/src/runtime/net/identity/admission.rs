@@ -447,7 +447,10 @@ impl Admission {
         match disk.judge(peer, marks, self.tracks_disks) {
             Ok(false) => {}
             Ok(true) if self.planted.is(Bug::HidesReplacedDisk) => {}
-            Ok(true) => (self.report)(Finding::Replaced),
+            Ok(true) => {
+                lock(&self.state).survey.is_replacement = true;
+                (self.report)(Finding::Replaced);
+            }
             Err(error) => {
                 (self.report)(Finding::Stale(error));
                 let detail = format!("{} runs in an old copy of its directory", self.here);

@@ -23,6 +23,8 @@ const ORIGIN_FILE: &str = "origin";
 const RECONFIGURED_FILE: &str = "reconfigured";
 /// The file with the result of [`Disk::reused_at`] in decimal, unless that is 0.
 const REUSED_FILE: &str = "reused";
+/// An empty file that exists while the disk [is blank](Disk::is_blank).
+const BLANK_FILE: &str = "blank";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
@@ -48,6 +50,7 @@ pub(crate) struct Disk {
     /// Whether the last attempt to create [`RECONFIGURED_FILE`] has failed.
     lacks_marker: AtomicBool,
     reused_at: AtomicU64,
+    is_blank: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -74,6 +77,7 @@ impl Disk {
     ) -> Result<Self, DataDirError> {
         if is_empty {
             data_dir::remove(directory, RECONFIGURED_FILE)?;
+            data_dir::create_marker(directory, BLANK_FILE)?;
         }
         let stored = if is_empty { None } else { read(directory)? };
         let mut identity = stored.unwrap_or_else(|| Identity::new(jitter().next(), is_empty));
@@ -118,7 +122,21 @@ impl Disk {
             has_stored_voters: data_dir::has(directory, RECONFIGURED_FILE)?.into(),
             lacks_marker: AtomicBool::new(false),
             reused_at: reused_at.and_then(|it| it.trim().parse().ok()).unwrap_or(0).into(),
+            is_blank: data_dir::has(directory, BLANK_FILE)?.into(),
         })
+    }
+
+    /// Returns `true` if the node started empty, and is not known to have received a log. Its journal does not show that,
+    /// because every start writes to it.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.is_blank.load(Ordering::Relaxed)
+    }
+
+    /// Records that the node has a log, or needs none.
+    pub(crate) fn note_data(&self) -> Result<(), DataDirError> {
+        data_dir::remove(&self.directory, BLANK_FILE)?;
+        self.is_blank.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     pub(crate) fn origin(&self) -> Origin {

@@ -184,6 +184,8 @@ pub(crate) struct Survey {
     objectors: BTreeSet<NodeId>,
     /// Whether the node is not among the [founders](crate::Node::founders).
     pub(crate) is_spare: bool,
+    /// Whether a peer has shown that the node's disk replaces a lost disk.
+    pub(crate) is_replacement: bool,
 }
 
 impl Survey {
@@ -226,12 +228,12 @@ impl Survey {
     }
 
     /// Returns `true` if `here`, which has no lineage, must create the lineage of its cluster. If the cluster had one,
-    /// a node of the majority would have passed it on.
+    /// a node of the majority would have passed it on. A lost disk may have been that node, so its replacement asks all.
     pub(crate) fn permits_lineage(&self, here: NodeId, members: &Members) -> bool {
         let mut answers = self.answers(here, members);
+        let needed = if self.is_replacement { members.count() } else { members.majority() };
         members.iter().next() == Some(here)
-            && answers.clone().filter(|&it| it == Some(Answer::Current)).count() + 1
-                >= members.majority()
+            && answers.clone().filter(|&it| it == Some(Answer::Current)).count() + 1 >= needed
             && answers.all(|answer| matches!(answer, Some(Answer::Absent | Answer::Current)))
     }
 }
@@ -300,6 +302,13 @@ mod tests {
         assert!(survey.permits_lineage(id(1), &members));
         survey.note(id(1), Answer::Current);
         assert!(!survey.permits_lineage(id(2), &members));
+        survey.note(id(3), Answer::Absent);
+        assert!(survey.permits_lineage(id(1), &members));
+        survey.is_replacement = true;
+        assert!(
+            !survey.permits_lineage(id(1), &members),
+            "n3 may have the lineage of the lost disk"
+        );
     }
 
     #[test]

@@ -26,6 +26,18 @@ impl Founding {
         caller.map_or(Ok(()), |caller| Err(refusal(directory, caller.trim())))
     }
 
+    /// Fails if an earlier start in `directory` has ended during the check. Call this if the node has a journal and peers.
+    /// The paused node has already stored that it is the only founder.
+    pub(crate) fn check_not_interrupted(directory: &Path) -> Result<(), DataDirError> {
+        if !data_dir::has(directory, FILE)? {
+            return Ok(());
+        }
+        let found =
+            "a node that began to found a cluster by itself, and has never served".to_owned();
+        let expected = "a member of the listed cluster: empty it".to_owned();
+        Err(DataDirError::Foreign { path: directory.to_owned(), found, expected })
+    }
+
     /// Begins the check if the node is alone, and is empty or was interrupted in an earlier check.
     pub(crate) fn begin(
         directory: &Path,
@@ -75,6 +87,7 @@ mod tests {
         assert!(begin(false).is_none());
         assert!(begin(true).is_some());
         Founding::check_not_refused(directory.path()).unwrap();
+        assert!(Founding::check_not_interrupted(directory.path()).is_err());
         begin(false).expect("the check was interrupted").finish(&BTreeSet::new()).unwrap();
         assert!(begin(false).is_none());
     }

@@ -164,6 +164,11 @@ impl Setup {
         }
         // No other cluster can list a port that the system has yet to choose.
         let is_alone = members.count() == 1 && own.has_port() && !file.changes.has_changes();
+        if let Some(directory) = self.directory.as_deref().filter(|_| !is_alone)
+            && self.has_log()? == Some(true)
+        {
+            Founding::check_not_interrupted(directory)?;
+        }
         let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
         let listener = listen.bind(self.resolve, self.tls.is_some() || self.insecurely)?;
         // Lock the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
@@ -228,10 +233,13 @@ impl Setup {
             Some(directory) => Recovery::load(directory, client)?.map(Arc::new),
             None => None,
         };
-        if let Some(directory) = unless(Bug::FoundsAlone)
-            && let Some(founding) = Founding::begin(directory, is_alone, claim.is_empty)?
+        if let Some((directory, (_, disk))) = unless(Bug::FoundsAlone).zip(claim.directory.as_ref())
+            && let Some(founding) = Founding::begin(directory, is_alone, disk.is_blank())?
         {
-            caller_checks.push(Box::new(|callers| Ok(founding.finish(callers)?)));
+            let disk = Arc::clone(disk);
+            caller_checks.push(Box::new(move |callers| {
+                Ok(founding.finish(callers).and_then(|()| disk.note_data())?)
+            }));
         }
         let is_late = self.is_late_founder(&*protocol, &file.roster(), &claim)?;
         self.settings = protocol.settings(&members).and(self.settings);
@@ -271,15 +279,13 @@ impl Setup {
         let (Some(ids), Some((data_dir, disk))) = (ids, &claim.directory) else { return Ok(false) };
         let others = Vec::from_iter(roster.nodes().filter(|it| !ids.contains(it.0)).map(|it| it.1));
         let directory = data_dir.path();
-        if (claim.is_empty || self.is_undecided()?) && !others.is_empty() {
-            founders::consult(
-                directory,
-                self.here,
-                ids.count() == 1,
-                &others,
-                &self.net(protocol.pattern(), Initiator::Client),
-            )?;
-            if ids.count() == 1 && !founders::is_late(directory)? {
+        let is_new = claim.is_empty || self.is_undecided()?;
+        if (is_new || disk.is_blank()) && !others.is_empty() {
+            // After its first start, a sole founder may have given its own lineage to the others.
+            let is_sole = is_new && ids.count() == 1;
+            let net = self.net(protocol.pattern(), Initiator::Client);
+            founders::consult(directory, self.here, is_sole, &others, &net)?;
+            if is_sole && !founders::is_late(directory)? {
                 // The node will elect itself, so it must not pass for a replacement if an earlier cluster appears.
                 disk.decide(|it| {
                     (it == Origin::Undecided { is_joining: false }).then_some(Origin::Unnamed)
@@ -374,7 +380,8 @@ impl Claim {
             return Ok(Self { boot_id, is_empty: true, directory: None });
         };
         let path = data_dir.path();
-        if data_dir.was_run_by_earlier_release(owner)? {
+        let was_downgraded = data_dir.was_run_by_earlier_release(owner)?;
+        if was_downgraded {
             // That release may have changed the voters or replaced the journal, but has not updated these records.
             voters::forget(path)?;
             if let Some(journal) = &setup.journal {
@@ -391,6 +398,9 @@ impl Claim {
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
+        if was_downgraded && !is_empty {
+            disk.note_data()?;
+        }
         Ok(Self { boot_id, is_empty, directory: Some((data_dir, disk)) })
     }
 }

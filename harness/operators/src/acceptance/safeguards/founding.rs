@@ -4,8 +4,9 @@ use anyhow::ensure;
 use platform::thread::sleep;
 
 use super::{Outcome, REFUSAL_TIMEOUT, Tester};
+use crate::program::Program;
 use crate::settings::with_other_setting;
-use crate::site::{HostId, Id, SECOND};
+use crate::site::{HostId, Id, SECOND, listing};
 
 /// Starts all nodes but one in empty directories and with another setting. They must not serve, and that one must stay up.
 pub(super) fn check_empty_peers(tester: &mut Tester) -> Outcome {
@@ -70,4 +71,34 @@ pub(super) fn check_sole_founder(tester: &mut Tester) -> Outcome {
     tester.start_listed(&members[1..]);
     tester.expect(&format!("members renew {id}"), 0, &[])?;
     tester.await_health()
+}
+
+/// Stops a replacement before it has received a log, and starts it with options that make it a cluster by itself.
+pub(super) fn check_second_start(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let (id, host) = members[0];
+    let (alone, listed) = (listing(id, [(id, site.address(host))]), site.listing_line(id));
+    tester.stop_all(&members);
+    site.empty(host);
+    let variant = tester.rng.below(if site.program == Program::Raft { 3 } else { 2 });
+    if variant == 0 {
+        let node = site.start_once(host, &alone);
+        node.wait(SECOND * 3 / 4);
+        node.kill();
+        site.finish_node(&node);
+        return tester.expect_refusal(host, &listed, &["has never served", "empty it"]);
+    }
+    // With one peer, the node takes the lineage, but there is no leader.
+    let first = &members[..1 + tester.rng.index(2)];
+    tester.start_listed(first);
+    sleep(2 * SECOND);
+    tester.stop_all(first);
+    tester.start_listed(&members[1..]);
+    tester.await_ready(members[1].1)?;
+    if variant == 1 {
+        return tester.expect_refusal(host, &alone, &["lists only itself"]);
+    }
+    let start = site.world.elapsed();
+    site.start(host, &format!("{listed} --voters {id}"));
+    tester.eventually(|| tester.expect_log(host, start, "the cluster exists already", 1))
 }
