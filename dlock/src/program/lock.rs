@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use cluster::call::Call;
 use cluster::cli::{complain, span, span_or_zero};
 use dlock::LockRequest;
@@ -213,10 +213,11 @@ impl Lock {
         let token = hold.token().get().to_string();
         let variables = [("DLOCK_RESOURCE", self.exec.resource.as_str()), ("DLOCK_TOKEN", &token)];
         // The reply may have been delayed, or this process may have been paused.
-        let expired =
-            || format!("the lease of {} ended before the command could start", self.exec.resource);
-        let kill_at =
-            Some(hold.valid_until().with_context(expired)?).filter(|_| self.end_when_lost);
+        let Ok(valid_until) = hold.valid_until() else {
+            // The cause is left out, because its exit code could say that the command may have run.
+            bail!("the lease of {} ended before the command could start", self.exec.resource);
+        };
+        let kill_at = self.end_when_lost.then_some(valid_until);
         let mut job = Job::start(&self.exec.command, &variables, self.exec.grace, local, kill_at)?;
         let (mut was_lost, mut is_killed) = (false, false);
         loop {
