@@ -129,7 +129,7 @@ impl<N: NetNode> ChannelTable<N> {
             };
             match channel.origin().zip(roster.address(id)) {
                 Some((origin, address)) if !is_usable(origin) || is_lost(origin) => {
-                    channel.bar(address)
+                    channel.bar(address);
                 }
                 _ => channel.admit(|roster| {
                     self.learn(roster);
