@@ -97,6 +97,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         site.note(format_args!("# repair: {problem}"));
         if round == ROUNDS / 2 {
             adopt_listed_ports(site);
+            correct_own_ports(site);
             restart_moved(site);
             restart_removed(site);
             restart_missing_spares(site);
@@ -140,6 +141,21 @@ fn adopt_listed_ports(site: &Site) {
             let listed = site.address(host);
             site.host(host, |it| it.right_line = it.right_line.replace(&given, &listed));
         }
+    }
+}
+
+/// Corrects the lists that still have a member's own former port. A colleague has moved it during its first start.
+fn correct_own_ports(site: &Site) {
+    for (id, host) in site.members() {
+        let right = format!("{id}={}", site.address(host));
+        let (name, _) = right.rsplit_once(':').expect("an address has a port");
+        site.host(host, |it| {
+            let mut entries = option(&it.right_line, "--nodes").unwrap_or_default().split(',');
+            if let Some(own) = entries.find(|it| it.rsplit_once(':').is_some_and(|it| it.0 == name))
+            {
+                it.right_line = it.right_line.replace(own, &right);
+            }
+        });
     }
 }
 
