@@ -233,13 +233,16 @@ impl Access<'_> {
 
     /// Returns the values of `keys`, or of as many leading keys as fit into one answer.
     fn look(&self, keys: Vec<Wanted>) -> Result<Vec<Option<Bytes>>, CallError> {
+        let (look, mut was_late) = (Look { now: self.now, keys }, false);
         loop {
-            let look = Look { now: self.now, keys: keys.clone() };
-            match self.map().read_at(self.read_level, look).wait()? {
+            match self.map().read_at(self.read_level, look.clone()).wait()? {
                 Answer::Values(values) => return Ok(values),
                 Answer::Clocks(_) => return Ok(Vec::new()),
                 Answer::Late => {
-                    drop(self.map().write(Batch { now: self.now, writes: Vec::new() }).wait()?);
+                    // A sweep aborts other transactions that watch a missing key, and is rarely needed.
+                    let writes = if was_late { look.sweep() } else { Vec::new() };
+                    self.map().write(Batch { now: self.now, writes }).wait()?;
+                    was_late = true;
                 }
             }
         }

@@ -84,6 +84,24 @@ fn expired_keys_are_hidden_at_once_and_removed_incrementally() {
     assert!(size(&mut map) < 3 * KEYS as usize * 20, "expired keys accumulate");
 }
 
+#[test]
+fn key_can_be_watched_behind_a_backlog_of_expired_keys() {
+    let mut map = Map::default();
+    let mut writes = Vec::from_iter((0..10_000).map(|it| set_for(&it.to_string(), "v", 1)));
+    writes.extend([set_for("gone", "v", 2), set_for("kept", "v", HOUR)]);
+    apply(&mut map, 1, writes);
+    apply(&mut map, 5, Vec::new());
+    let keys = vec![Wanted::Moment, Wanted::Value("gone".into()), Wanted::Value("kept".into())];
+    let (read, watch) = (Look { now: 5, keys: keys[1..].to_vec() }, Look { now: 5, keys });
+    assert_eq!(map.query(&read), Answer::Values(vec![None, Some("v".into())]));
+    assert_eq!((map.query(&watch), read.sweep()), (Answer::Late, Vec::new()));
+
+    apply(&mut map, 5, watch.sweep());
+    assert_eq!(map.query(&watch), Answer::Values(vec![Some("1".into()), None, Some("v".into())]));
+    let atomic = Write::Atomic { watched: vec![("gone".into(), 1)], writes: Vec::new() };
+    assert_eq!(apply(&mut map, 5, vec![atomic]), [Outcome::Each(Vec::new())]);
+}
+
 /// Returns the size of the part of a snapshot that holds the keys, excluding their modification indexes.
 fn bytes_held(snapshot: &[u8]) -> usize {
     type Held = (u64, Vec<(Vec<u8>, (Vec<u8>, Option<u64>))>, Vec<(u64, Vec<u8>)>);

@@ -14,6 +14,7 @@
 mod bit;
 mod cache;
 mod convert;
+mod effects;
 mod interpreter;
 mod json;
 mod limits;

@@ -1,10 +1,11 @@
 //! The write operations of the map.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use raft::StateMachine;
 use resp::{float, integer};
 
-use super::keys::{Held, Keys};
+use super::item::{Held, Item};
+use super::keys::Keys;
 use super::pair::Pair;
 use super::reservations::Ticket;
 use super::touched::STRIPES;
@@ -107,9 +108,7 @@ impl Map {
             }
             Write::Atomic { watched, writes } => {
                 let is_touched = |(key, place): &(Bytes, u64)| {
-                    let is_over =
-                        self.held.get(key).is_some_and(|held| !held.lasts_after(self.now));
-                    is_over || self.touched.is_after(*place, key)
+                    self.is_over(key) || self.touched.is_after(*place, key)
                 };
                 let conflicts = watched.iter().any(is_touched);
                 match Ticket::of(writes) {
@@ -137,6 +136,16 @@ impl Map {
         self.get(key).map_or(0, |held| held.value.len())
     }
 
+    /// Returns the expiry time of `key`, if the key exists and has one.
+    pub(crate) fn expiry(&self, key: &[u8]) -> Option<Millis> {
+        self.get(key)?.until
+    }
+
+    /// Returns `true` if `key` has expired, but has not been removed yet.
+    pub(super) fn is_over(&self, key: &[u8]) -> bool {
+        self.held.get(key).is_some_and(|held| !held.lasts_after(self.now))
+    }
+
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
         let held = self.held.remove(key)?;
         self.touched.touch(key);
@@ -146,12 +155,13 @@ impl Map {
         held.lasts_after(self.now).then_some(held.value)
     }
 
-    /// Stores `pair` and returns the previous pair of its key, unless that has expired.
-    pub(super) fn put(&mut self, pair: Pair) -> Option<Pair> {
-        self.touched.touch(pair.key());
-        let deadline = |pair: &Pair| Some((pair.until()?, Bytes::copy_from_slice(pair.key())));
-        let new = deadline(&pair);
-        let old = self.held.insert(pair);
+    /// Stores `item` and returns the previous item of its key, unless that has expired.
+    pub(super) fn put(&mut self, item: impl Into<Item>) -> Option<Item> {
+        let item = item.into();
+        self.touched.touch(item.key());
+        let deadline = |item: &Item| Some((item.until()?, Bytes::copy_from_slice(item.key())));
+        let new = deadline(&item);
+        let old = self.held.insert(item);
         if let Some(old) = old.as_ref().and_then(deadline) {
             self.deadlines.remove(&old);
         }
@@ -193,7 +203,7 @@ impl Map {
             When::IfPresent => self.get(pair.key()).is_some(),
         };
         let old = if sets {
-            self.put(pair.until_then(until)).filter(|_| returns_old).map(|old| old.value())
+            self.put(pair.until_then(until)).filter(|_| returns_old).map(|old| old.held().value)
         } else {
             self.get(pair.key()).map(|held| held.value)
         };
@@ -208,7 +218,7 @@ impl Map {
     fn until(&self, key: &[u8], lifetime: Lifetime) -> Option<Millis> {
         match lifetime {
             Lifetime::Forever => None,
-            Lifetime::Keep => self.get(key).and_then(|held| held.until),
+            Lifetime::Keep => self.expiry(key),
             Lifetime::For(span) => Some(self.now.saturating_add(span)),
             Lifetime::Until(until) => Some(until),
         }
@@ -216,7 +226,7 @@ impl Map {
 
     /// Removes `key` immediately if its expiry time has already passed.
     fn drop_if_over(&mut self, key: &[u8]) {
-        if self.held.get(key).is_some_and(|held| !held.lasts_after(self.now)) {
+        if self.is_over(key) {
             self.remove(key);
         }
     }
@@ -236,42 +246,40 @@ impl Map {
             ExpireIf::SoonerThanOne => before.is_some() && new < old,
         };
         if is_set {
-            self.put(Pair::lasting(key, &value, until));
+            self.put(Item::new(key, Held { value, until }));
             self.drop_if_over(key);
         }
         Outcome::Count(i64::from(is_set))
     }
 
     fn rename(&mut self, from: &Bytes, to: &Bytes, when: When) -> Outcome {
-        let Some(Held { value, until }) = self.get(from) else { return Outcome::NoKey };
+        let Some(held) = self.get(from) else { return Outcome::NoKey };
         if when == When::IfAbsent && self.get(to).is_some() {
             return Outcome::NotSet;
         }
         self.remove(from);
-        self.put(Pair::lasting(to, &value, until));
+        self.put(Item::new(to, held));
         Outcome::Done
     }
 
     /// Writes `value` into the value of `key` at offset `from`, or appends it if `from` is `None`. A gap is filled with
     /// zeros.
     fn overwrite(&mut self, key: &Bytes, from: Option<u64>, value: &Bytes, max: usize) -> Outcome {
-        let held = self.get(key);
-        let until = held.as_ref().and_then(|held| held.until);
-        let before = held.as_ref().map_or(&[][..], |held| &held.value[..]);
-        let from = from.map_or(before.len(), |from| usize::try_from(from).unwrap_or(usize::MAX));
+        let (before, until) = (self.length(key), self.expiry(key));
+        let from = from.map_or(before, |from| usize::try_from(from).unwrap_or(usize::MAX));
         let end = from.saturating_add(value.len());
         if value.is_empty() {
-            return Outcome::Count(before.len() as i64);
+            return Outcome::Count(before as i64);
         }
         if end > max {
             return Outcome::ValueTooLong;
         }
-        let mut bytes = Vec::with_capacity(end.max(before.len()));
-        bytes.extend_from_slice(before);
-        bytes.resize(end.max(before.len()), 0);
+        // The conversion copies the value only if the log, a snapshot or a reply still shares it.
+        let mut bytes = BytesMut::from(self.remove(key).unwrap_or_default());
+        let length = end.max(before);
+        bytes.resize(length, 0);
         bytes[from..end].copy_from_slice(value);
-        let length = bytes.len();
-        self.put(Pair::lasting(key, &bytes, until));
+        self.put(Item::new(key, Held { value: bytes.freeze(), until }));
         Outcome::Count(length as i64)
     }
 
@@ -351,5 +359,43 @@ mod tests {
         map.put(Pair::new(b"k", b"v"));
         map.expire_at(&"k".into(), Lifetime::Until(5), ExpireIf::Always);
         assert_eq!((map.held.len(), map.deadlines.len()), (0, 0));
+    }
+
+    #[test]
+    fn short_commands_do_not_copy_a_large_value() {
+        let (mut map, mut key, mut copies) = (Map::default(), Bytes::from("k"), 0);
+        map.put(Pair::new(&key, &vec![7; 1 << 20]));
+        let address = |map: &Map, key: &Bytes| map.get(key).expect("stored").value.as_ptr();
+        for round in 1..=100 {
+            let (mut last, to) = (address(&map, &key), Bytes::from(round.to_string()));
+            let splice =
+                |from| Write::Splice { key: key.clone(), from, value: "x".into(), max: u32::MAX };
+            let lifetime = Lifetime::For(round);
+            for write in [
+                splice(None),
+                splice(Some(1)),
+                Write::Expire { key: key.clone(), lifetime, when: ExpireIf::Always },
+                Write::Rename { from: key.clone(), to: to.clone(), when: When::Always },
+            ] {
+                map.write(&write, &mut ReplySize::default());
+                let now = address(&map, write.keys().last().expect("each write has a key"));
+                copies += usize::from(std::mem::replace(&mut last, now) != now);
+            }
+            key = to;
+        }
+        assert!(copies <= 2, "{copies} copies");
+        let Held { value, until } = map.get(&key).expect("stored");
+        assert_eq!((&value[..3], &value[1 << 20..]), (&b"\x07x\x07"[..], &[b'x'; 100][..]));
+        assert_eq!((until, map.deadlines.len()), (Some(100), 1));
+    }
+
+    #[test]
+    fn edit_of_a_large_value_does_not_change_a_snapshot() {
+        let (mut map, key) = (Map::default(), Bytes::from("k"));
+        map.overwrite(&key, Some(1 << 20), &"a".into(), usize::MAX);
+        let snapshot = map.held.clone();
+        map.overwrite(&key, Some(1 << 20), &"b".into(), usize::MAX);
+        let last = |keys: &Keys| keys.get(&key).and_then(|held| held.value.last().copied());
+        assert_eq!((last(&snapshot), last(&map.held)), (Some(b'a'), Some(b'b')));
     }
 }

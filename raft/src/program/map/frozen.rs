@@ -4,7 +4,8 @@ use bytes::Bytes;
 use raft::{Part, Snapshot, Unreadable};
 use serde::{Deserialize, Serialize};
 
-use super::keys::{Held, Keys};
+use super::item::Held;
+use super::keys::Keys;
 use super::pair::Pair;
 use super::touched::Touched;
 use super::{Map, Millis};
@@ -114,7 +115,7 @@ impl Snapshot<Map> for Frozen {
         }
         let mut keys = Keys::default();
         for (key, Held { value, until }) in held {
-            keys.insert(Pair::lasting(&key, &value, until));
+            keys.insert(Pair::lasting(&key, &value, until).into());
         }
         let deadlines = deadlines.into_iter().collect();
         let reservations = std::mem::take(&mut map.reservations);

@@ -1,67 +1,17 @@
 //! The keys and values, stored in copy-on-write partitions that snapshots share with the map.
 
-use std::borrow::Borrow;
 use std::collections::HashSet;
-use std::hash::{Hash, Hasher};
+use std::hash::Hasher;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
-use super::Millis;
-use super::pair::Pair;
+use super::item::{Held, Item};
 
 /// The number of partitions. It is small enough that sharing all partitions takes about a millisecond, and large enough
 /// that copying one partition takes no longer, even with ten million keys.
 pub(super) const PARTS: usize = 16_384;
-
-/// The value and expiry time of a key.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Held {
-    pub(super) value: Bytes,
-    pub(super) until: Option<Millis>,
-}
-
-impl Held {
-    pub(super) fn lasts_after(&self, now: Millis) -> bool {
-        self.until.is_none_or(|until| until > now)
-    }
-}
-
-/// A pair that is hashed and compared by its key.
-#[derive(Clone)]
-struct Item(Pair);
-
-impl Item {
-    fn held(&self) -> Held {
-        Held { value: self.0.value(), until: self.0.until() }
-    }
-
-    fn key_and_held(&self) -> (Bytes, Held) {
-        (Bytes::copy_from_slice(self.0.key()), self.held())
-    }
-}
-
-impl Borrow<[u8]> for Item {
-    fn borrow(&self) -> &[u8] {
-        self.0.key()
-    }
-}
-
-impl Hash for Item {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.key().hash(state);
-    }
-}
-
-impl PartialEq for Item {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.key() == other.0.key()
-    }
-}
-
-impl Eq for Item {}
 
 type Part = HashSet<Item>;
 
@@ -88,12 +38,11 @@ impl Keys {
         self.parts[place(key)].get(key).map(Item::held)
     }
 
-    /// Inserts `pair` and returns the previous pair of its key.
-    pub(super) fn insert(&mut self, pair: Pair) -> Option<Pair> {
-        let part = Arc::make_mut(&mut self.parts[place(pair.key())]);
-        let old = part.replace(Item(pair));
+    /// Inserts `item` and returns the previous item of its key.
+    pub(super) fn insert(&mut self, item: Item) -> Option<Item> {
+        let old = Arc::make_mut(&mut self.parts[place(item.key())]).replace(item);
         self.len += usize::from(old.is_none());
-        old.map(|item| item.0)
+        old
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Held> {
@@ -108,12 +57,12 @@ impl Keys {
 
     /// Returns all keys, in any order.
     pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
-        self.parts.iter().flat_map(|part| part.iter()).map(|item| item.0.key())
+        self.parts.iter().flat_map(|part| part.iter()).map(Item::key)
     }
 
     /// Returns the keys and values of partition `number`, in any order. A key never moves to another partition.
     pub(super) fn part(&self, number: usize) -> impl Iterator<Item = (Bytes, Held)> {
-        self.parts.get(number).into_iter().flat_map(|part| part.iter()).map(Item::key_and_held)
+        self.parts.get(number).into_iter().flat_map(|part| part.iter()).map(key_and_held)
     }
 
     /// Removes the last remaining partition and calls `visit` for each of its keys, in the same order on every node.
@@ -122,12 +71,16 @@ impl Keys {
     pub(super) fn pop_part(&mut self, mut visit: impl FnMut(&Bytes, &Held)) -> bool {
         let Some(part) = self.parts.pop() else { return false };
         let mut all: Vec<_> = part.iter().collect();
-        all.sort_unstable_by_key(|item| item.0.key());
-        for (key, held) in all.into_iter().map(Item::key_and_held) {
+        all.sort_unstable_by_key(|item| item.key());
+        for (key, held) in all.into_iter().map(key_and_held) {
             visit(&key, &held);
         }
         true
     }
+}
+
+fn key_and_held(item: &Item) -> (Bytes, Held) {
+    (Bytes::copy_from_slice(item.key()), item.held())
 }
 
 /// Returns the partition of `key`.

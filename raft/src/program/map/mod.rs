@@ -10,6 +10,7 @@
 mod decimal;
 mod edit;
 mod frozen;
+mod item;
 mod keys;
 pub(crate) mod pair;
 pub(crate) mod reservations;
@@ -26,7 +27,8 @@ use serde::{Deserialize, Serialize};
 
 use edit::{Cleared, OVERWRITE_MAX};
 use frozen::Frozen;
-use keys::{Held, Keys, PARTS};
+use item::Held;
+use keys::{Keys, PARTS};
 use pair::Pair;
 use reservations::Reservations;
 use touched::Touched;
@@ -199,6 +201,25 @@ pub(crate) struct Look {
 impl Look {
     /// The query for [`Answer::Clocks`]. Earlier releases answer it with an empty list of values.
     pub(crate) const CLOCKS: Self = Self { now: 0, keys: Vec::new() };
+
+    /// Returns `true` if the reader starts to watch the keys.
+    fn is_watch(&self) -> bool {
+        self.keys.first() == Some(&Wanted::Moment)
+    }
+
+    /// Returns the writes that remove the watched keys if they have expired, ahead of other expired keys.
+    ///
+    /// Each write stores an expired value unless its key exists, which every release can apply.
+    pub(crate) fn sweep(&self) -> Vec<Write> {
+        let watched = self.keys.iter().filter(|_| self.is_watch()).filter_map(Wanted::key);
+        let remove = |key: &Bytes| Write::Store {
+            pair: Pair::new(key, b""),
+            when: When::IfAbsent,
+            lifetime: Lifetime::Until(0),
+            returns_old: false,
+        };
+        BTreeSet::from_iter(watched).into_iter().map(remove).collect()
+    }
 }
 
 /// An item that a query requests. Numbers are returned as text.
@@ -243,7 +264,8 @@ pub(crate) struct Clocks {
 pub(crate) enum Answer {
     /// The requested values, or as many leading values as fit into a reply. At least the first value is included.
     Values(Vec<Option<Bytes>>),
-    /// A requested key has expired by the reader's clock, but not yet by the map's clock.
+    /// A requested key has expired by the reader's clock but not yet by the map's, or a watched key has expired and
+    /// awaits its removal.
     Late,
     Clocks(Clocks),
 }
@@ -403,6 +425,11 @@ impl StateMachine for Map {
         if *look == Look::CLOCKS {
             let wall = platform::unix_time().as_millis() as Millis;
             return Answer::Clocks(Clocks { wall, map: self.now, applied: self.touched.latest() });
+        }
+        // The later removal of an expired key would count as a modification.
+        if look.is_watch() && look.keys.iter().filter_map(Wanted::key).any(|key| self.is_over(key))
+        {
+            return Answer::Late;
         }
         let (mut found, mut size) = (Vec::with_capacity(look.keys.len()), ReplySize::default());
         for wanted in &look.keys {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::pair::Pair;
+use super::item::{Held, Item};
 use super::{Map, Millis};
 
 impl Map {
@@ -39,7 +39,7 @@ impl Map {
             self.touched.touch(&key);
             if let Some(held) = self.held.remove(&key).filter(|_| until > from) {
                 let until = to.saturating_add(until - from);
-                self.held.insert(Pair::lasting(&key, &held.value, Some(until)));
+                self.held.insert(Item::new(&key, Held { until: Some(until), ..held }));
                 self.deadlines.insert((until, key));
             }
         }

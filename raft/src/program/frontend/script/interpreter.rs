@@ -77,32 +77,26 @@ impl Interpreter {
     /// Runs `jobs` in order, until they have used up the time slice or have produced enough data for a log entry.
     fn run(&mut self, jobs: &[Job], value_max: u32) -> mlua::Result<Report> {
         let begun = platform::now();
-        let (mut results, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut results, mut bytes) = (Vec::new(), 0);
         for job in jobs {
-            let mut has_discarded_writes = false;
             let result = self.sandbox.compile(&job.source).map(|script| {
                 self.view.borrow_mut().begin_script(script.is_read_only);
                 let returned = self.sandbox.run(&script, job, value_max);
-                let (written, size) = self.view.borrow_mut().end_script();
-                bytes += size;
-                match returned {
-                    Ok(_) => writes.extend(written),
-                    Err(_) => has_discarded_writes = !written.is_empty(),
-                }
+                bytes += self.view.borrow_mut().end_script(returned.is_ok());
                 returned.unwrap_or_else(Returned::Error)
             });
             self.clean_up()?;
             bytes += postcard::serialized_size(&result).unwrap_or(batch_bytes_max());
             results.push(result);
             // Discarded writes stay in the view, where no other script may see them.
-            if has_discarded_writes
+            if self.view.borrow().effects.has_discarded()
                 || bytes >= batch_bytes_max()
                 || platform::since(begun) >= self.time_slice
             {
                 break;
             }
         }
-        Ok(Report::Done(results, writes))
+        Ok(Report::Done(results, std::mem::take(&mut self.view.borrow_mut().effects).into_writes()))
     }
 
     /// Replaces the Lua state if the next script could observe the previous one. A new state costs as much as many

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raft::{LogIndex, StateMachine};
 use resp::{Command, Reply, integer};
 
+use super::effects::Effects;
 use super::protocol::{Channel, Loaded, Order, Report, Settings};
 use super::{DATA_MAX, too_much_data};
 use crate::program::frontend::ENTRY_MAX;
@@ -26,9 +27,8 @@ pub(super) struct View {
     map: Map,
     /// The keys that were read, whether they exist or not.
     known: HashSet<Bytes>,
-    /// The writes of the running script.
-    writes: Vec<Write>,
-    /// The size of `writes` in the log, in bytes.
+    pub(super) effects: Effects,
+    /// The size of the running script's writes in the log, in bytes.
     written: usize,
     /// The number of zero bytes that `SETRANGE` has added as padding.
     grown: usize,
@@ -38,9 +38,9 @@ pub(super) struct View {
 
 impl View {
     pub(super) fn new(channel: Channel) -> Self {
-        let (map, known, writes) = Default::default();
+        let (map, known, effects) = Default::default();
         let (written, grown, settings, is_read_only) = Default::default();
-        Self { channel, map, known, writes, written, grown, settings, is_read_only }
+        Self { channel, map, known, effects, written, grown, settings, is_read_only }
     }
 
     pub(super) fn begin_batch(&mut self, settings: Settings, loaded: Vec<Loaded>) {
@@ -61,9 +61,13 @@ impl View {
         (self.written, self.grown, self.is_read_only) = (0, 0, is_read_only);
     }
 
-    /// Returns the script's writes, which stay applied to the view, and their size in bytes including padding.
-    pub(super) fn end_script(&mut self) -> (Vec<Write>, usize) {
-        (std::mem::take(&mut self.writes), self.written + self.grown)
+    /// Returns the size of the script's writes in bytes, including padding. They stay applied to the view, even if the
+    /// script has failed.
+    pub(super) fn end_script(&mut self, has_succeeded: bool) -> usize {
+        if has_succeeded {
+            self.effects.keep(&self.map);
+        }
+        self.written + self.grown
     }
 
     /// Executes a command on behalf of the script.
@@ -104,14 +108,16 @@ impl View {
             return Err(not_allowed());
         }
         self.load(keys)?;
-        if !matches!(write, Write::Look(_)) {
-            self.count(&write)?;
-            if !is_upgraded {
-                write.downgrade();
-            }
-            self.writes.push(write.clone());
+        if matches!(write, Write::Look(_)) {
+            return Ok(shape.told(self.apply(write)));
         }
-        Ok(shape.told(self.apply(write)))
+        self.count(&write)?;
+        if !is_upgraded {
+            write.downgrade();
+        }
+        let outcome = self.apply(write.clone());
+        self.effects.push(write, &outcome, now);
+        Ok(shape.told(outcome))
     }
 
     /// Counts `write` towards the script's size limits. Fails if it would exceed a limit.
@@ -202,12 +208,42 @@ mod tests {
         }
     }
 
+    /// The scripts run at the time 5,678, and the map executes their writes at 5,700.
+    #[test]
+    fn writes_have_the_observed_effect_although_the_map_executes_them_later() {
+        for (scripts, expected) in [
+            (&["incr k;pexpireat k 5690", "incr k"][..], None),
+            (&["set k 1 pxat 5690;append k 2"], None),
+            (&["set k 1;getex k pxat 5690;set k 2 keepttl"], None),
+            (&["set k 1 pxat 5690;incr k;persist k"], Some(("2", None))),
+            (&["set k 1 pxat 5690", "pexpire k 100"], Some(("1", Some(5_800)))),
+            (&["set k 1 pxat 5710;pexpire k 20 gt"], Some(("1", Some(5_710)))),
+            (&["set k 1 pxat 5710;pexpire k 20 lt"], Some(("1", Some(5_720)))),
+            (&["set k 1 px 20;pexpireat k 5710 gt"], Some(("1", Some(5_710)))),
+            (&["set k 1 pxat 9000", "persist k;incr k;fail"], Some(("1", Some(9_000)))),
+            (&["set k 1 pxat 5678;incr k"], Some(("1", None))),
+        ] {
+            let mut view = view(true);
+            for script in scripts {
+                view.begin_script(false);
+                let has_succeeded = script.split(';').all(|line| call(&mut view, line).is_ok());
+                view.end_script(has_succeeded);
+            }
+            let (mut map, mut writes) = (Map::default(), view.effects.into_writes());
+            writes.push(Write::Look(vec![crate::program::map::Wanted::Value("k".into())]));
+            let found = map.apply(LogIndex::new(1), &Batch { now: 5_700, writes }).pop();
+            let value = expected.map(|(value, _)| Bytes::from(value));
+            assert_eq!(found, Some(Outcome::Found(vec![value])), "{scripts:?}");
+            assert_eq!(map.expiry(b"k"), expected.and_then(|(_, until)| until), "{scripts:?}");
+        }
+    }
+
     #[test]
     fn writes_are_downgraded_until_all_members_are_upgraded() {
         for is_upgraded in [false, true] {
             let mut view = view(is_upgraded);
             assert_eq!(call(&mut view, "setrange k 1000 x"), Ok(Reply::Integer(1001)));
-            let (writes, bytes) = view.end_script();
+            let (bytes, writes) = (view.end_script(true), view.effects.into_writes());
             assert_eq!(matches!(writes[..], [Write::Splice { .. }]), is_upgraded);
             assert_eq!(bytes - writes[0].size(), 1000, "the padding counts");
         }
