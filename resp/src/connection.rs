@@ -308,9 +308,7 @@ impl<S: Store> Connection<S> {
                     if !read.is_empty() {
                         let served = Served { own: S::OWN, transacts: S::TRANSACTS };
                         let response = self.dispatcher.dispatch(&read, served);
-                        if let Response::Said(answer) = &response {
-                            said += answer.bytes();
-                        }
+                        said += response.ready_bytes();
                         self.respond(response);
                     }
                     let is_enough = taken > S::TURN_BYTES.max(PIECE) || said >= said_max;

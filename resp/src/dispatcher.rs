@@ -70,6 +70,17 @@ struct Queue {
     is_refused: bool,
 }
 
+impl Response {
+    /// Returns the size of the replies that the response already holds.
+    pub(crate) fn ready_bytes(&self) -> usize {
+        match self {
+            Self::Said(answer) | Self::Speaks(_, answer) => answer.bytes(),
+            Self::Executed(_, replies) => replies.iter().flatten().map(Reply::bytes).sum(),
+            _ => 0,
+        }
+    }
+}
+
 const WRONG_DATABASE: &str =
     "DB index is out of range, expected 0: commands are rejected until SELECT 0";
 
@@ -384,7 +395,7 @@ impl Dispatcher {
         match upper {
             b"UNWATCH" => Ok(Some(Reply::Ok)),
             // A failed `SELECT` aborts the transaction, because the next commands are meant for another database.
-            b"SELECT" => select(words[1]).map(Some),
+            b"SELECT" => select(words[1]).inspect_err(|_| self.select_failed = true).map(Some),
             b"PING" if words.len() > 2 => Ok(Some(wrong(upper))),
             b"PING" | b"ECHO" | b"COMMAND" => match self.answer(upper, words, served)? {
                 Response::Said(Answer::Reply(reply)) => Ok(Some(reply)),
@@ -517,5 +528,22 @@ mod tests {
         assert!(matches!(last(&mut dispatcher), Response::Executed(..)), "only one aborts");
         let lines = ["MULTI", "GET a", "EVAL script 0", "EXEC"];
         assert_eq!(heard(&mut dispatcher, &lines).pop(), Some(said(Reply::Error(over))));
+    }
+
+    #[test]
+    fn commands_are_refused_after_a_failed_select_in_a_transaction() {
+        let mut dispatcher = Dispatcher::default();
+        let last = heard(&mut dispatcher, &["MULTI", "SELECT 1", "EXEC", "DEL a"]).pop();
+        assert_eq!(last, Some(said(Reply::err(WRONG_DATABASE))));
+        let last = heard(&mut dispatcher, &["SELECT 0", "DEL a"]).pop();
+        assert_matches!(last, Some(Response::Carried(_)));
+    }
+
+    #[test]
+    fn replies_within_a_transaction_count_as_ready_bytes() {
+        let echo = format!("ECHO {}", "x".repeat(1_000));
+        let responses = heard(&mut Dispatcher::default(), &[&echo, "MULTI", &echo, &echo, "EXEC"]);
+        let thousands = Vec::from_iter(responses.iter().map(|it| it.ready_bytes() / 1_000));
+        assert_eq!(thousands, [1, 0, 0, 0, 2]);
     }
 }

@@ -120,8 +120,8 @@ fn transaction_executes_atomically() {
         &format!("+OK +QUEUED -ERR unknown command 'frob', with args beginning with:  {abort} 2"),
     );
     nodes.check(
-        "multi | set a 9 | select 1 | exec | get a",
-        &format!("+OK +QUEUED -ERR DB index is out of range {abort} 2"),
+        "multi | set a 9 | select 1 | exec | select 0 | get a",
+        &format!("+OK +QUEUED -ERR DB index is out of range {abort} +OK 2"),
     );
     let no_number = "-ERR value is not an integer or out of range";
     nodes.check(
