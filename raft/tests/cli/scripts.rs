@@ -85,6 +85,14 @@ fn a_script_that_fails_writes_nothing() {
     }
 }
 
+#[test]
+fn garbage_does_not_exhaust_the_memory_of_a_script() {
+    let script = "local s, n = ('x'):rep(2^22), 0 for i = 10, 29 do n = n + #(s .. i) end return n";
+    let nodes = alone();
+    let reply = ask_in_time(&mut nodes.connect(0), &["EVAL", script, "0"]);
+    assert_eq!(reply, format!(":{}", 20 * ((1 << 22) + 2)));
+}
+
 /// Each script is atomic, although the scripts run on different nodes.
 #[test]
 fn concurrent_scripts_on_one_key_lose_no_update() {
@@ -160,6 +168,11 @@ fn a_script_cannot_change_the_environment_of_later_scripts() {
         ("table.concat = type", "table.concat ~= type"),
         ("setmetatable(coroutine, {__index = math})", "coroutine.pi == nil"),
         ("getmetatable('').__index = {}", "('a'):len() == 1"),
+        (
+            "local m = {__eq = function() setmetatable(string, nil) return true end} setmetatable(string, m) \
+                getmetatable('').__index = setmetatable({len = type}, m)",
+            "('a'):len() == 1",
+        ),
         ("rawset(_G, 'KEYS', {})", "#KEYS == 1"),
         ("rawset(cjson, 'x', 1)", "cjson.x == nil"),
         ("rawset(getmetatable(_G), 'x', 1)", "getmetatable(_G).x == nil"),

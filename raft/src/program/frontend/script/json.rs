@@ -1,9 +1,10 @@
 //! The `cjson` library of scripts: `encode`, `decode` and `null`, with the default settings of Redis.
+//!
+//! Lua strings are bytes. The usual JSON libraries require UTF-8, so they would refuse values that Redis accepts.
 
-use std::fmt;
+mod decoder;
 
 use mlua::{Lua, LuaString, Table, Value};
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::convert::{general, number};
 use super::limits::MEMORY;
@@ -19,10 +20,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         lua.create_string(text)
     };
     let decode = |lua: &Lua, text: LuaString| {
-        let text = text.as_bytes();
-        let mut parser = serde_json::Deserializer::from_slice(&text);
-        let value = Decoder(lua).deserialize(&mut parser);
-        value.and_then(|value| parser.end().map(|()| value)).map_err(|why| library_error(lua, why))
+        decoder::decode(lua, &text.as_bytes(), DEPTH_MAX).map_err(|why| library_error(lua, why))
     };
     let library = lua.create_table()?;
     library.raw_set("encode", lua.create_function(encode)?)?;
@@ -54,7 +52,6 @@ fn check_length(text: &[u8]) -> Result<(), String> {
     if text.len() > MEMORY / 2 { Err("not enough memory".to_owned()) } else { Ok(()) }
 }
 
-/// Lua strings are bytes, so they are escaped here and not by `serde_json`, which requires UTF-8.
 fn encode_string(text: &[u8], to: &mut Vec<u8>) -> Result<(), String> {
     to.push(b'"');
     for &byte in text {
@@ -110,64 +107,4 @@ fn encode_table(table: &Table, depth: usize, to: &mut Vec<u8>) -> Result<(), Str
         }
     }
     Ok(())
-}
-
-/// Builds Lua values directly, so that the memory limit applies while the text is parsed.
-#[derive(Clone, Copy)]
-struct Decoder<'a>(&'a Lua);
-
-impl<'de> DeserializeSeed<'de> for Decoder<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
-        parser.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Decoder<'_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::NULL)
-    }
-
-    fn visit_bool<E>(self, is: bool) -> Result<Value, E> {
-        Ok(Value::Boolean(is))
-    }
-
-    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
-        Ok(Value::Number(number as f64))
-    }
-
-    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
-        Ok(Value::Number(number as f64))
-    }
-
-    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
-        Ok(Value::Number(number))
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
-        self.0.create_string(text).map(Value::String).map_err(E::custom)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let table = self.0.create_table().map_err(Error::custom)?;
-        while let Some(item) = items.next_element_seed(self)? {
-            table.raw_push(item).map_err(Error::custom)?;
-        }
-        Ok(Value::Table(table))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Value, A::Error> {
-        let table = self.0.create_table().map_err(Error::custom)?;
-        while let Some((key, value)) = pairs.next_entry_seed(self, self)? {
-            table.raw_set(key, value).map_err(Error::custom)?;
-        }
-        Ok(Value::Table(table))
-    }
 }

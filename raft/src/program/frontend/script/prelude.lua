@@ -111,7 +111,9 @@ end
 
 -- Scripts share this state as long as none of them changes it. They can change the collector's settings, the standard
 -- libraries and a few metatables, and they can write to a proxy with `rawset` or `table.insert`.
-local getmetatable, next, plain_collectgarbage = getmetatable, next, collectgarbage
+local getmetatable, next, rawequal, plain_collectgarbage = getmetatable, next, rawequal, collectgarbage
+-- Lua does not collect when it reaches its memory limit, and incremental steps fall behind large strings.
+plain_collectgarbage("setstepmul", 0)
 local used_collector = false
 function globals.collectgarbage(...)
     used_collector = true
@@ -132,10 +134,10 @@ local function is_pristine()
     for shared, original in next, originals do
         local fields, count = original.fields, 0
         for name, value in next, shared do
-            if fields[name] ~= value then return false end
+            if not rawequal(fields[name], value) then return false end
             count = count + 1
         end
-        if count ~= original.count or getmetatable(shared) ~= original.metatable then return false end
+        if count ~= original.count or not rawequal(getmetatable(shared), original.metatable) then return false end
     end
     return not used_collector
 end
