@@ -358,12 +358,12 @@ impl<N: Node> Host<N> {
             }
             self.tell_durable(now);
         }
-        if self.node.as_ref().is_some_and(N::has_stored_voters)
+        if let Some(node) = &self.node
             && access == DiskAccess::Allowed
             && self.effects.as_slice().is_empty()
             && self.setup.storage.durable() == self.setup.storage.written()
         {
-            self.setup.transport.note_stored_voters();
+            self.setup.transport.note_durable(node);
         }
         self.start_sync();
     }

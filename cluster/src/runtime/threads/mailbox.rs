@@ -36,8 +36,8 @@ pub(crate) trait Transport<N: Node>: Send {
     /// Called after the node has written the records of its boot.
     fn note_boot(&mut self) {}
 
-    /// Called after each batch once the node [has stored its voters](Node::has_stored_voters) durably. This may block.
-    fn note_stored_voters(&mut self) {}
+    /// Called after a batch, if the whole state of the node is durable. This may block.
+    fn note_durable(&mut self, _node: &N) {}
 }
 
 /// A guard that is dropped after the node has handled the accompanying message.

@@ -44,9 +44,10 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (true, ("empty nodes disturb a node with data", founding::check_empty_peers)),
         (true, ("`--join` beside a list is handled wrongly", founding::check_seeds)),
         (
-            has_log,
+            !is_quorum,
             ("a replacement founds a cluster in its second start", founding::check_second_start),
         ),
+        (has_log, ("a node with a log passes for an empty one", founding::check_early_stop)),
         (is_raft, ("an empty initial voter founds a cluster", founding::check_sole_founder)),
         (!is_bully, ("a new node takes over a typing error", lists::check_join)),
         (!is_bully, ("a typing error outlasts its correction", lists::check_correction)),

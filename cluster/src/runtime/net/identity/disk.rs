@@ -47,8 +47,8 @@ pub(crate) struct Disk {
     /// The number of those records that only record the start, once the node has booted.
     of_boot: OnceLock<u64>,
     has_stored_voters: AtomicBool,
-    /// Whether the last attempt to create [`RECONFIGURED_FILE`] has failed.
-    lacks_marker: AtomicBool,
+    /// Whether an attempt to create [`RECONFIGURED_FILE`] or to remove [`BLANK_FILE`] has failed.
+    has_outdated_markers: AtomicBool,
     reused_at: AtomicU64,
     is_blank: AtomicBool,
 }
@@ -120,23 +120,27 @@ impl Disk {
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
             has_stored_voters: data_dir::has(directory, RECONFIGURED_FILE)?.into(),
-            lacks_marker: AtomicBool::new(false),
+            has_outdated_markers: AtomicBool::new(false),
             reused_at: reused_at.and_then(|it| it.trim().parse().ok()).unwrap_or(0).into(),
             is_blank: data_dir::has(directory, BLANK_FILE)?.into(),
         })
     }
 
-    /// Returns `true` if the node started empty, and is not known to have received a log. Its journal does not show that,
+    /// Returns `true` if the node started empty, and is not known to have data. Its journal does not show that,
     /// because every start writes to it.
     pub(crate) fn is_blank(&self) -> bool {
         self.is_blank.load(Ordering::Relaxed)
     }
 
-    /// Records that the node has a log, or needs none.
+    /// Records that the node has data, or needs none.
     pub(crate) fn note_data(&self) -> Result<(), DataDirError> {
-        data_dir::remove(&self.directory, BLANK_FILE)?;
         self.is_blank.store(false, Ordering::Relaxed);
-        Ok(())
+        self.update_markers()
+    }
+
+    /// Returns `true` if a peer has accepted this disk since the start.
+    pub(crate) fn has_met_peer(&self) -> bool {
+        lock(&self.state).has_met_peer
     }
 
     pub(crate) fn origin(&self) -> Origin {
@@ -276,19 +280,24 @@ impl Disk {
         if self.has_stored_voters.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
-        self.create_marker()
+        self.update_markers()
     }
 
-    /// Repeats a failed [`note_stored_voters`](Self::note_stored_voters). Without its file, the next start would refuse
-    /// the current list of nodes.
-    pub(crate) fn retry_stored_voters(&self) -> Result<(), DataDirError> {
-        if self.lacks_marker.load(Ordering::Relaxed) { self.create_marker() } else { Ok(()) }
+    /// Repeats a failed [`note_stored_voters`](Self::note_stored_voters) or [`note_data`](Self::note_data). Otherwise,
+    /// the next start could refuse the current list of nodes.
+    pub(crate) fn retry_markers(&self) -> Result<(), DataDirError> {
+        let is_outdated = self.has_outdated_markers.swap(false, Ordering::Relaxed);
+        if is_outdated { self.update_markers() } else { Ok(()) }
     }
 
-    fn create_marker(&self) -> Result<(), DataDirError> {
-        let created = data_dir::create_marker(&self.directory, RECONFIGURED_FILE);
-        self.lacks_marker.store(created.is_err(), Ordering::Relaxed);
-        created
+    fn update_markers(&self) -> Result<(), DataDirError> {
+        let update = || {
+            if self.has_stored_voters() {
+                data_dir::create_marker(&self.directory, RECONFIGURED_FILE)?;
+            }
+            if self.is_blank() { Ok(()) } else { data_dir::remove(&self.directory, BLANK_FILE) }
+        };
+        update().inspect_err(|_| self.has_outdated_markers.store(true, Ordering::Relaxed))
     }
 
     /// Notes that the node has written a record, so that the next save advances the tick.

@@ -249,6 +249,7 @@ impl<N: NetNode> Builder<N> {
             mailbox: intake.mailbox.quiet(),
             answers: Arc::clone(&launch.answers),
             disk: launch.state.admission.disk().cloned(),
+            has_no_log: false,
         };
         let host = Host::new(host::Start {
             id: here,

@@ -9,7 +9,7 @@ use super::unsent::Unsent;
 use crate::net::identity::disk::Disk;
 use crate::net::logging;
 use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
-use crate::{Node, NodeId};
+use crate::{LAST_INDEX, Node, NodeId};
 
 /// The transport of a host, which consists of its own mailbox, a link to each peer, and the unsent responses to
 /// clients.
@@ -21,6 +21,8 @@ pub(crate) struct PeerTransport<N: Node> {
     pub(crate) mailbox: Mailbox<N>,
     pub(crate) answers: Arc<Unsent>,
     pub(crate) disk: Option<Arc<Disk>>,
+    /// Whether the node has turned out to lack the gauge [`LAST_INDEX`].
+    pub(crate) has_no_log: bool,
 }
 
 impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
@@ -50,8 +52,17 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
         self.disk.iter().for_each(|disk| disk.note_boot());
     }
 
-    fn note_stored_voters(&mut self) {
-        if let Some(Err(error)) = self.disk.as_ref().map(|disk| disk.note_stored_voters()) {
+    fn note_durable(&mut self, node: &N) {
+        let Some(disk) = &self.disk else { return };
+        let mut has_data = || {
+            let gauges = if self.has_no_log { Vec::new() } else { node.gauges() };
+            let last_index = gauges.iter().find(|it| it.0 == LAST_INDEX);
+            self.has_no_log = last_index.is_none();
+            last_index.map_or_else(|| disk.has_met_peer(), |it| it.1 > 0)
+        };
+        let voters = if node.has_stored_voters() { disk.note_stored_voters() } else { Ok(()) };
+        let data = if disk.is_blank() && has_data() { disk.note_data() } else { Ok(()) };
+        if let Err(error) = voters.and(data) {
             logging::identity_unsaved(self.here, &error);
         }
     }

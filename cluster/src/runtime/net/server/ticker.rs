@@ -17,7 +17,7 @@ use crate::net::identity::voters::Provisional;
 use crate::net::logging;
 use crate::runtime::spawn_thread;
 use crate::runtime::threads::mailbox::Control;
-use crate::{LAST_INDEX, NodeState, Role};
+use crate::{NodeState, Role};
 
 /// How often the identity is saved. A copy of a running node's directory is recognised once it is about this old.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -84,9 +84,5 @@ fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
     if let Some(mark) = disk.save()? {
         server.peers.latest().links().for_each(|(_, link)| link.announce(mark));
     }
-    let has_data = || {
-        server.question(Control::gauges).flatten().is_some_and(|it| !it.contains(&(LAST_INDEX, 0)))
-    };
-    let noted = if disk.is_blank() && has_data() { disk.note_data() } else { Ok(()) };
-    server.assign_lineage().and(disk.retry_stored_voters()).and(noted)
+    server.assign_lineage().and(disk.retry_markers())
 }

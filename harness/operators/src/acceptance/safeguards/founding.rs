@@ -4,6 +4,7 @@ use anyhow::ensure;
 use platform::thread::sleep;
 
 use super::{Outcome, REFUSAL_TIMEOUT, Tester};
+use crate::health;
 use crate::program::Program;
 use crate::settings::with_other_setting;
 use crate::site::{HostId, Id, SECOND, listing};
@@ -73,14 +74,18 @@ pub(super) fn check_sole_founder(tester: &mut Tester) -> Outcome {
     tester.await_health()
 }
 
-/// Stops a replacement before it has received a log, and starts it with options that make it a cluster by itself.
+/// Stops a replacement before it has received data, and starts it with options that make it a cluster by itself.
 pub(super) fn check_second_start(tester: &mut Tester) -> Outcome {
     let (site, members) = (tester.site.clone(), tester.found(3)?);
     let (id, host) = members[0];
     let (alone, listed) = (listing(id, [(id, site.address(host))]), site.listing_line(id));
     tester.stop_all(&members);
     site.empty(host);
-    let variant = tester.rng.below(if site.program == Program::Raft { 3 } else { 2 });
+    let variant = match site.program {
+        Program::Raft => tester.rng.below(3),
+        Program::Bully => 1,
+        _ => tester.rng.below(2),
+    };
     if variant == 0 {
         let node = site.start_once(host, &alone);
         node.wait(SECOND * 3 / 4);
@@ -89,7 +94,7 @@ pub(super) fn check_second_start(tester: &mut Tester) -> Outcome {
         return tester.expect_refusal(host, &listed, &["has never served", "empty it"]);
     }
     // With one peer, the node takes the lineage, but there is no leader.
-    let first = &members[..1 + tester.rng.index(2)];
+    let first = &members[..1 + tester.rng.index(1 + usize::from(site.program.has_log()))];
     tester.start_listed(first);
     sleep(2 * SECOND);
     tester.stop_all(first);
@@ -101,4 +106,20 @@ pub(super) fn check_second_start(tester: &mut Tester) -> Outcome {
     let start = site.world.elapsed();
     site.start(host, &format!("{listed} --voters {id}"));
     tester.eventually(|| tester.expect_log(host, start, "the cluster exists already", 1))
+}
+
+/// Stops the nodes of a new cluster as soon as they are ready, and starts one of them once with only itself in its list.
+pub(super) fn check_early_stop(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.provide(3));
+    tester.start_listed(&members);
+    tester.eventually(|| health::check_members(&site).map_err(anyhow::Error::msg))?;
+    tester.stop_all(&members);
+    tester.start_listed(&members[1..]);
+    let (id, host) = members[0];
+    let node = site.start_once(host, &listing(id, [(id, site.address(host))]));
+    node.wait(2 * SECOND);
+    node.kill();
+    site.finish_node(&node);
+    tester.start_listed(&members[..1]);
+    tester.await_health()
 }
