@@ -86,6 +86,8 @@ pub struct Raft<S: StateMachine> {
     pub(crate) ack: Option<Ack>,
     /// Affects only the gauges. `None` until this node has led or received an append.
     pub(crate) readiness_target: Option<ReadinessTarget>,
+    /// The commit index in the latest append. Affects only watches.
+    pub(crate) leader_commit: LogIndex,
     /// The commit index at the time when a leader last contradicted a committed entry.
     pub(crate) contradicted_at: Option<LogIndex>,
 

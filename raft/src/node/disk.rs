@@ -59,6 +59,7 @@ impl<S: StateMachine> Raft<S> {
             disk: DiskWatch::default(),
             ack: None,
             readiness_target: None,
+            leader_commit: LogIndex::ZERO,
             contradicted_at: None,
             out: Effects::default(),
             completed: Vec::new(),

@@ -27,6 +27,7 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         self.note_readiness_target(&append);
+        self.leader_commit = append.commit;
         if append.kind == Kind::Full && append.entries.lacks_payload() {
             self.counts.dropped += 1;
             return;

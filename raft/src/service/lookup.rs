@@ -16,10 +16,14 @@ pub(super) fn send<S: StateMachine>(
     request: ServiceRequest<S::Query>,
     timeout: Duration,
 ) -> Call<ServiceReply<S::Command, S::Answer>> {
-    caller.start(None, timeout, Lookup::<S>(request))
+    caller.start(None, timeout, Lookup::<S> { request, was_compacted: false })
 }
 
-struct Lookup<S: StateMachine>(ServiceRequest<S::Query>);
+struct Lookup<S: StateMachine> {
+    request: ServiceRequest<S::Query>,
+    /// Whether a node has lacked the entries. The call then tries the nodes in turn, because the leader may be that node.
+    was_compacted: bool,
+}
 
 impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
     type Output = Result<ServiceReply<S::Command, S::Answer>, CallError>;
@@ -29,7 +33,7 @@ impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
         _: Attempt,
         _: &dyn Fn() -> Waker,
     ) -> Prepared<<Service<S> as Node>::Request, Self::Output> {
-        Prepared::Send(Extended::Extension(self.0.clone()))
+        Prepared::Send(Extended::Extension(self.request.clone()))
     }
 
     fn on_response(
@@ -39,11 +43,16 @@ impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
     ) -> RetryDecision<Self::Output> {
         match response.into_released() {
             // Another node may still have the entries.
-            Err(reply @ ServiceReply::Compacted(_)) => RetryDecision::Fallback(Ok(reply)),
+            Err(reply @ ServiceReply::Compacted(_)) => {
+                self.was_compacted = true;
+                RetryDecision::Fallback(Ok(reply))
+            }
             Err(reply) => RetryDecision::Done(Ok(reply)),
             Ok(Err(Error::QueryPanicked)) => RetryDecision::Done(Err(CallError::QueryPanicked)),
             Ok(Err(Error::Overloaded)) => RetryDecision::Fallback(Err(CallError::Overloaded)),
-            Ok(Err(Error::NotLeader { leader })) => RetryDecision::Redirect(leader),
+            Ok(Err(Error::NotLeader { leader })) if !self.was_compacted => {
+                RetryDecision::Redirect(leader)
+            }
             Ok(_) => RetryDecision::Redirect(None),
         }
     }
@@ -65,7 +74,7 @@ impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
     }
 
     fn may_run_long(&self) -> bool {
-        S::IS_DURABLE && matches!(self.0, ServiceRequest::ReadIndexed(_))
+        S::IS_DURABLE && matches!(self.request, ServiceRequest::ReadIndexed(_))
     }
 
     fn has_effect(&self) -> bool {

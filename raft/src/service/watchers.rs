@@ -70,7 +70,9 @@ impl Watchers {
 
 /// Returns `true` if a lack of new entries on this node means that the cluster is idle.
 fn is_current<S: StateMachine>(core: &Raft<S>) -> bool {
-    let has_caught_up = core.replica.applied == core.commit && core.snapshots.incoming.is_none();
+    // A follower whose acknowledgements are lost receives heartbeats, but no entries.
+    let has_caught_up = core.replica.applied == core.commit.max(core.leader_commit)
+        && core.snapshots.incoming.is_none();
     core.is_leader() || core.leader.is_some() && has_caught_up
 }
 

@@ -60,3 +60,18 @@ fn indexed_read_carries_its_timeout_unless_the_node_is_too_old() {
     reply(Err(cluster::NoAnswer::Unreachable));
     assert!(call.wait().unwrap_err().to_string().contains("wrong certificate"));
 }
+
+#[test]
+fn watch_asks_every_node_before_it_reports_a_compaction() {
+    let (sender, requests) = channel();
+    let client = Client::over(Arc::new(MockPort([1, 2, 3].map(n), sender))).with_timeout(LONG);
+    let mut watch = client.watch(LogIndex::ZERO);
+    let _call = cluster::call::Call::run(async move { watch.next().await.is_ok() });
+    let compacted = || Extended::Extension(ServiceReply::Compacted(LogIndex::new(5)));
+    let redirect = Err(Error::NotLeader { leader: Some(n(1)) }).into();
+    for (expected, response) in [(1, compacted()), (2, redirect), (3, compacted())] {
+        let (node, _, reply) = requests.recv_timeout(LONG).unwrap();
+        assert_eq!(node, n(expected));
+        reply.complete(Ok(response));
+    }
+}
