@@ -58,6 +58,11 @@ spec:
             httpGet: {path: /ready, port: 9100}
             periodSeconds: 2
             timeoutSeconds: 5
+          startupProbe: # the port opens only after the node has joined
+            httpGet: {path: /live, port: 9100}
+            periodSeconds: 2
+            failureThreshold: 60
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /live, port: 9100}
             timeoutSeconds: 5

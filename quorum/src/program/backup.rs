@@ -85,6 +85,11 @@ fn write_keyspace(
     loop {
         let page = again(store.keys(prefix.clone(), after.clone()), || {
             store.keys(prefix.clone(), after.clone())
+        });
+        let page = page.context(if prefix.is_cell() {
+            "cannot list the CAS registers, which need a majority; `--keyspace` saves another keyspace without them"
+        } else {
+            "cannot list the keys"
         })?;
         for key in page.keys {
             asked.make_room(&mut take)?;
