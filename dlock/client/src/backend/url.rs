@@ -45,6 +45,10 @@ impl Url {
         }
         let query = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             match pair.split_once('=') {
+                // SQLAlchemy writes a space as `+`. For libpq, no valid value of `options` begins like this.
+                Some(("options", value)) if value.starts_with("-c+") => {
+                    Ok(("options".to_owned(), decode(&value.replace('+', " "))?))
+                }
                 Some((key, value)) => Ok((decode(key)?, decode(value)?)),
                 None => Err(Error::invalid(
                     "a parameter in the URL has no `=`; in a value, write & as %26",
@@ -93,6 +97,13 @@ impl Url {
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        // Errors quote hosts and paths.
+        let has_login = path.split_once(':').is_some_and(|(_, rest)| rest.contains('@'));
+        if has_login || [hosts, path].iter().any(|it| it.to_lowercase().contains("password=")) {
+            return Err(Error::invalid(
+                "the URL is ambiguous; write SCHEME://USER:PASSWORD@HOST/PATH?KEY=VALUE",
+            ));
+        }
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         let hosts = hosts.trim_end_matches([',', ' ']).split(',').map(|it| {
             let (host, port) = split_port(it.trim())?;

@@ -87,7 +87,7 @@ impl Ticket {
 /// protects against a paused process or a suspended machine, so also pass the [`token`](Guard::token) to the resource.
 ///
 /// Dropping the guard starts the release without blocking. On Unix, a thread that ends waits up to a second for the
-/// releases that it has started, so a return from `main` hands the lock over. On Windows, call
+/// releases that it has started, so a return from `main` hands the lock over. On Windows and with musl, call
 /// [`release`](Guard::release) or [`Client::settle`](crate::Client::settle) before the process exits.
 #[must_use = "the lock is released when its guard is dropped"]
 pub struct Guard {

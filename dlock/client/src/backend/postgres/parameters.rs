@@ -49,7 +49,11 @@ const UNSUPPORTED: [(&str, &[&str]); 8] = [
 
 /// Moves all settings into the query of `url`, under libpq's names. Returns the hosts.
 pub(super) fn resolve(url: &mut Url) -> Result<Vec<Address>, Error> {
-    let Parts { user, password, hosts, path } = url.parts()?;
+    let Parts { user, password, mut hosts, path } = url.parts()?;
+    // As in libpq, a parameter overrides the text before the path.
+    if url.get("port").is_some() {
+        hosts.iter_mut().for_each(|(_, port)| *port = None);
+    }
     let has_host_parameter = url.get("host").is_some();
     for (key, value) in [("user", user), ("password", password), ("dbname", path)] {
         url.set_default(key, &value);
@@ -163,14 +167,14 @@ pub(super) fn stored_password(
     if std::os::unix::fs::MetadataExt::mode(&path.metadata().ok()?) & 0o077 != 0 {
         return None;
     }
-    let user = user.map_or_else(
-        || variable(if cfg!(windows) { "USERNAME" } else { "LOGNAME" }),
-        str::to_owned,
-    );
-    let host = if address.host.starts_with('/') { "localhost" } else { &address.host };
-    let wanted = [host, &address.port.to_string(), database.unwrap_or(&user), &user];
+    // Without a user in the URL, the driver logs in as this user.
+    let user = user.map(str::to_owned).or_else(|| whoami::username().ok())?;
+    let wanted = [&address.host, &address.port.to_string(), database.unwrap_or(&user), &user];
+    let is_socket = |it: &str| it == address.host && it.starts_with('/');
     let matches = |fields: &Vec<String>| {
-        fields.iter().zip(wanted).all(|(field, it)| field == "*" || field == it)
+        let mut pairs = fields.iter().zip(wanted);
+        pairs
+            .all(|(field, it)| field == "*" || field == it || field == "localhost" && is_socket(it))
     };
     read(path)?
         .lines()
@@ -190,4 +194,40 @@ fn fields_of(line: &str) -> Vec<String> {
     }
     fields.push(field);
     fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolved(text: &str) -> (Url, Address) {
+        let mut url = Url::parse(text).unwrap();
+        let address = resolve(&mut url).unwrap().remove(0);
+        (url, address)
+    }
+
+    #[test]
+    fn port_parameter_overrides_the_port_of_a_host() {
+        assert_eq!(resolved("postgres://db:5432/app?port=6432").1.port, 6432);
+        assert_eq!(resolved("postgres://db:5433/app").1.port, 5433);
+    }
+
+    #[test]
+    fn plus_is_a_space_only_in_the_options_of_sqlalchemy() {
+        let (url, _) = resolved("postgres://db?options=-c+search_path%3Da&password=b+c");
+        assert_eq!(
+            [url.get("options"), url.get("password")],
+            [Some("-c search_path=a"), Some("b+c")]
+        );
+    }
+
+    #[test]
+    fn stored_password_matches_the_default_user_and_a_socket() {
+        let (file, user) = (tempfile::NamedTempFile::new().unwrap(), whoami::username().unwrap());
+        fs::write(&file, format!("/own:*:*:{user}:first\nlocalhost:*:*:{user}:second")).unwrap();
+        for (host, password) in [("/own", Some("first")), ("/tmp", Some("second")), ("db", None)] {
+            let (_, address) = resolved(&format!("postgres://?host={host}"));
+            assert_eq!(stored_password(file.path(), &address, None, None).as_deref(), password);
+        }
+    }
 }
