@@ -40,8 +40,28 @@ pub fn spawn<T: Send + 'static>(
     name: &str,
     task: Box<dyn FnOnce() -> T + Send>,
 ) -> io::Result<JoinHandle<T>> {
+    spawn_with(thread::Builder::new(), name, task)
+}
+
+/// Like [`spawn`], with a stack of `bytes` outside a simulation.
+///
+/// # Errors
+/// The same as for `spawn`.
+pub fn spawn_with_stack<T: Send + 'static>(
+    name: &str,
+    bytes: usize,
+    task: Box<dyn FnOnce() -> T + Send>,
+) -> io::Result<JoinHandle<T>> {
+    spawn_with(thread::Builder::new().stack_size(bytes), name, task)
+}
+
+fn spawn_with<T: Send + 'static>(
+    builder: thread::Builder,
+    name: &str,
+    task: Box<dyn FnOnce() -> T + Send>,
+) -> io::Result<JoinHandle<T>> {
     let Some(kernel) = kernel::with(Arc::clone) else {
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(task);
+        let thread = builder.name(name.to_owned()).spawn(task);
         return thread.map(JoinHandle::from).map_err(advise);
     };
     let (result, is_finished) = (Arc::new(Mutex::new(None)), Arc::<AtomicBool>::default());

@@ -15,6 +15,9 @@ use platform::thread::JoinHandle;
 /// The time after which a task counts as slow.
 pub(super) const SLOW: Duration = Duration::from_millis(1);
 const THREADS_MAX: usize = 32;
+/// The stack size of the threads that call a machine. SQLite needs several MiB for its longest `LIKE` pattern, and a
+/// command that overflows the stack would abort every node.
+pub(super) const STACK: usize = 16 << 20;
 
 /// A task, which must not panic.
 pub(super) type Task<T> = Box<dyn FnOnce() -> T + Send>;
@@ -90,7 +93,11 @@ impl<T: Send + 'static> Pool<T> {
         let threads_max = platform::limit("query threads", THREADS_MAX, 1..=4);
         if wanted > idle && self.threads.len() < threads_max {
             let (shared, place) = (Arc::clone(&self.shared), self.threads.len());
-            match platform::thread::spawn(&self.name, Box::new(move || shared.work(place))) {
+            match platform::thread::spawn_with_stack(
+                &self.name,
+                STACK,
+                Box::new(move || shared.work(place)),
+            ) {
                 Err(error) if self.threads.is_empty() => return Err(error),
                 thread => self.threads.extend(thread),
             }

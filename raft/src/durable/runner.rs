@@ -64,7 +64,11 @@ impl<S: StateMachine> Runner<S> {
                 }
             }
         };
-        let thread = platform::thread::spawn(&format!("machine {node}"), Box::new(work))?;
+        let thread = platform::thread::spawn_with_stack(
+            &format!("machine {node}"),
+            super::pool::STACK,
+            Box::new(work),
+        )?;
         Ok(Self::Thread(Box::new(Thread {
             pool,
             dispatch_at: None,

@@ -233,7 +233,10 @@ impl CommandConnection {
             let is_used = |table: &str| self.is_spent || rules.tables.contains(table);
             clock_readers.iter().try_for_each(|function| self.schema.check_clock(function, is_used))
         };
-        Ok(Setback::of(check())?.map(|()| output))
+        let checked = Setback::of(check())?;
+        // The command may have edited the tables behind a virtual table, which caches their rows.
+        self.is_spent |= self.schema.has_false_shadow;
+        Ok(checked.map(|()| output))
     }
 }
 

@@ -30,8 +30,12 @@ const FRAME_HEADER: u64 = 24;
 const SYNC_EVERY: u64 = 32 << 20;
 /// The suffixes of a database's files, in the order in which they are deleted.
 const PARTS: [&str; 3] = ["-wal", "-shm", ""];
-/// The size of SQLite's log from which the node waits for the readers, and the time for which it waits.
+/// The size of SQLite's log from which the node empties it.
 const WAL_MAX: u64 = 64 << 20;
+/// The time for which the node waits for running queries, for each multiple of [`WAL_MAX`] and at most.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(100);
+const QUERY_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// The time for which a checkpoint waits for other readers.
 const READER_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The files of one database.
@@ -40,6 +44,8 @@ pub(super) struct Files {
     incoming: Option<Incoming>,
     /// The files of the open database, with their inodes.
     inodes: Vec<(PathBuf, u64)>,
+    /// The size of SQLite's log when the node last waited for queries, or 0 if the log has been small since.
+    waited_at: u64,
 }
 
 struct Incoming {
@@ -55,6 +61,7 @@ impl Files {
             path: path.canonicalize().unwrap_or_else(|_| path.to_owned()),
             incoming: None,
             inodes: Vec::new(),
+            waited_at: 0,
         }
     }
 
@@ -107,12 +114,27 @@ impl Files {
         Ok(())
     }
 
-    /// Empties a large log, which overlapping queries would make grow forever, and shortens the file after a vacuum.
+    /// Returns the time for which the next [`shrink`](Self::shrink) should wait for running queries. Overlapping queries
+    /// would make SQLite's log grow forever. Writes wait too, so each further attempt needs a log of twice the size.
+    pub(super) fn query_timeout(&mut self) -> io::Result<Option<Duration>> {
+        let size = self.wal_size()?;
+        if size <= WAL_MAX {
+            self.waited_at = 0;
+        } else if size >= 2 * self.waited_at {
+            self.waited_at = size;
+            return Ok(Some((QUERY_TIMEOUT * (size / WAL_MAX) as u32).min(QUERY_TIMEOUT_MAX)));
+        }
+        Ok(None)
+    }
+
+    fn wal_size(&self) -> io::Result<u64> {
+        Ok(suffixed(&self.path, "-wal").metadata()?.len())
+    }
+
+    /// Empties a large log unless it has readers, and shortens the file after a vacuum.
     pub(super) fn shrink(&self, db: &Connection) -> Result<(), MachineError> {
         let size = (pragma(db, "page_count")? * pragma(db, "page_size")?).cast_unsigned();
-        if self.path.metadata()?.len() > size
-            || suffixed(&self.path, "-wal").metadata()?.len() > WAL_MAX
-        {
+        if self.path.metadata()?.len() > size || self.wal_size()? > WAL_MAX {
             let usual = pragma(db, "busy_timeout")?;
             db.busy_timeout(READER_TIMEOUT)?;
             pragma(db, "main.wal_checkpoint(TRUNCATE)")?;

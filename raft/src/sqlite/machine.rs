@@ -62,7 +62,7 @@ pub trait SqliteMachine: Send + 'static {
     }
 
     /// Returns the number of steps of SQLite's virtual machine after which a command is rejected. All nodes must return
-    /// the same number. The default is 200 million, which takes a few seconds.
+    /// the same number. The default is 200 million, which takes a few seconds with short values.
     fn steps_max(&self) -> u64 {
         200_000_000
     }

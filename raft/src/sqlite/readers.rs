@@ -5,10 +5,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
-use platform::sync::lock;
+use platform::sync::{Condvar, lock};
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::limits::Limit;
 
 use super::connection::{self, STEPS, hook, own, roll_back};
 use super::errors::{Rejected, classify, is_damage, refusal};
@@ -17,6 +19,9 @@ use super::{digest, ledger, rules};
 use crate::LogIndex;
 use crate::durable::MachineError;
 use crate::durable::stamped::{Audit, Deadline, Readers};
+
+/// The longest `LIKE` or `GLOB` pattern of an inline query, in bytes. The application's thread may have a small stack.
+const INLINE_PATTERN_MAX: i32 = 256;
 
 /// The state of the hooks during a query.
 struct Running {
@@ -62,6 +67,10 @@ impl QueryConnection {
             move || lock(&for_steps).as_ref().is_some_and(|it| it.deadline.has_passed());
         hook!(db, authorizer(Some(authorize)));
         hook!(db, progress_handler(STEPS, Some(interrupts)));
+        if is_inline {
+            // Later versions of `rusqlite` fail only for a negative limit.
+            let _ = db.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, INLINE_PATTERN_MAX);
+        }
         Self { db, file: Arc::clone(file), running, has_effects, is_inline }
     }
 
@@ -102,6 +111,8 @@ pub(super) struct Shared {
     path: PathBuf,
     /// Locked while a connection is opened, and while the file is replaced.
     pub(super) current: Mutex<Current>,
+    /// Signals that [`Current::is_paused`] has been reset.
+    resumed: Condvar,
     /// The first evidence that the file is damaged.
     pub(super) damage: OnceLock<String>,
 }
@@ -112,13 +123,24 @@ pub(super) struct Current {
     /// Counts the starts and the ends of writes, so it is odd during a write.
     version: u64,
     pub(super) file: Arc<File>,
+    /// Each running query holds a clone.
+    queries: Arc<()>,
+    /// Whether new queries must wait.
+    is_paused: bool,
 }
 
 impl Shared {
     pub(super) fn new(path: PathBuf, file: Arc<File>) -> Self {
         Self {
             path,
-            current: Mutex::new(Current { idle: Vec::new(), version: 0, file }),
+            current: Mutex::new(Current {
+                idle: Vec::new(),
+                version: 0,
+                file,
+                queries: Arc::default(),
+                is_paused: false,
+            }),
+            resumed: Condvar::default(),
             damage: OnceLock::new(),
         }
     }
@@ -134,6 +156,23 @@ impl Shared {
         result
     }
 
+    /// Like [`writing`](Self::writing), but holds new queries back. The running ones get `timeout` to end.
+    pub(super) fn writing_alone<T>(&self, timeout: Duration, write: impl FnOnce() -> T) -> T {
+        lock(&self.current).is_paused = true;
+        let result = self.writing(|| {
+            let begun = platform::now();
+            while Arc::strong_count(&lock(&self.current).queries) > 1
+                && platform::since(begun) < timeout
+            {
+                platform::thread::sleep(Duration::from_millis(1));
+            }
+            write()
+        });
+        lock(&self.current).is_paused = false;
+        self.resumed.notify_all();
+        result
+    }
+
     /// Records `error` if it shows damage.
     pub(super) fn note(&self, error: rusqlite::Error) -> MachineError {
         if is_damage(&error) {
@@ -143,7 +182,10 @@ impl Shared {
     }
 
     fn open(&self, machine: &impl SqliteMachine) -> rusqlite::Result<Connection> {
-        connection::set_up(connection::open(&self.path, true)?, machine, true)
+        let db = connection::set_up(connection::open(&self.path, true)?, machine, true)?;
+        // The first read opens SQLite's log. After an installation, that would be the log of another file.
+        connection::pragma(&db, "schema_version")?;
+        Ok(db)
     }
 
     /// Begins a read transaction, and returns the task that checks and optionally hashes its state.
@@ -186,6 +228,13 @@ impl<M: SqliteMachine + Sync> Readers<M::Query, Result<M::Answer, Rejected>> for
     ) -> Result<Result<M::Answer, Rejected>, MachineError> {
         let Self { machine, shared, is_inline } = self;
         let mut current = lock(&shared.current);
+        while current.is_paused {
+            if *is_inline {
+                return Err("the query would have to wait".into());
+            }
+            current = shared.resumed.wait(&shared.current, current, Duration::MAX);
+        }
+        let _running = Arc::clone(&current.queries);
         loop {
             let reader = match current.idle.iter().rposition(|it| it.is_inline == *is_inline) {
                 Some(place) => current.idle.remove(place),

@@ -61,7 +61,13 @@ impl CommandRules {
     pub(super) fn decide(&mut self, context: AuthContext<'_>) -> Verdict {
         let moved_root = std::mem::replace(
             &mut self.moves_root,
-            matches!(context.action, Action::Update { column_name: "rootpage", .. }),
+            matches!(
+                context.action,
+                Action::Update {
+                    table_name: "sqlite_master" | "sqlite_temp_master",
+                    column_name: "rootpage"
+                }
+            ),
         );
         let table = match context.action {
             Action::Select

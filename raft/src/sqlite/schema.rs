@@ -24,6 +24,8 @@ pub(super) struct Schema {
     pub(super) virtual_tables: Vec<String>,
     /// Whether SQLite takes a table of the application for a part of a virtual table, because of its name.
     pub(super) has_false_shadow: bool,
+    /// See [`quoted_columns`].
+    quoted_columns: BTreeMap<String, Vec<String>>,
     pub(super) copies: SchemaCopies,
 }
 
@@ -53,7 +55,8 @@ impl Schema {
                 db,
                 "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0",
             )?,
-            has_false_shadow: has("rootpage = 0 AND instr(lower(sql), lower(name) || '_content')")?,
+            has_false_shadow: has_false_shadow(db)?,
+            quoted_columns: quoted_columns(db)?,
             copies: SchemaCopies::find(db)?,
         })
     }
@@ -61,6 +64,16 @@ impl Schema {
     /// Checks the objects that a command has created.
     pub(super) fn check_changes(&mut self, db: &Connection) -> Result<()> {
         self.pure_uses = pure_uses(db)?;
+        for (index, columns) in quoted_columns(db)? {
+            if let Some(before) = self.quoted_columns.get(&index)
+                && let Some(column) = columns.iter().find(|it| !before.contains(it))
+            {
+                return Err(refusal(format!(
+                    "a command cannot add the column `{column}`, because the string \"{column}\" would then name it in \
+                     `{index}`; create that index again with single quotes"
+                )));
+            }
+        }
         if let Some(name) = temporary(db)?.iter().find(|it| !self.temporary.contains(it)) {
             return Err(refusal(format!(
                 "a command cannot leave the temporary object `{name}` behind; drop it"
@@ -101,6 +114,37 @@ impl Schema {
              `{table}` uses that function; pass CURRENT_TIMESTAMP instead"
         )))
     }
+}
+
+/// Returns `true` if a virtual table has the option `content = NAME_content`, where `NAME` is its own name.
+fn has_false_shadow(db: &Connection) -> Result<bool> {
+    let bare =
+        |text: String| text.replace(|it: char| it.is_whitespace() || "'\"`[]".contains(it), "");
+    let mut tables = db.prepare(
+        "SELECT lower(name), lower(sql) FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0",
+    )?;
+    let tables = tables.query_map([], |row| <(String, String)>::try_from(row))?;
+    let mut tables = tables.collect::<Result<Vec<_>>>()?.into_iter();
+    Ok(tables.any(|(name, sql)| bare(sql).contains(&format!("content={}_content", bare(name)))))
+}
+
+/// Returns the definitions of the indexes that contain double quotes, each with the columns that it names in such quotes.
+///
+/// SQLite takes any other text in double quotes for a string. A new column of that name makes the index corrupt.
+fn quoted_columns(db: &Connection) -> Result<BTreeMap<String, Vec<String>>> {
+    let mut indexes = db.prepare(
+        "SELECT tbl_name, sql FROM main.sqlite_schema WHERE type = 'index' AND sql GLOB '*(*\"*'",
+    )?;
+    let named = |index: Result<(String, String)>| {
+        let (table, sql) = index?;
+        let terms = sql.split_once('(').unwrap_or_default().1.to_ascii_lowercase();
+        let mut columns = db.prepare(&format!("PRAGMA main.table_xinfo({})", quoted(&table)))?;
+        let mut columns =
+            columns.query_map([], |row| row.get("name"))?.collect::<Result<Vec<String>>>()?;
+        columns.retain(|it| terms.contains(&quoted(&it.to_ascii_lowercase())));
+        Ok((sql, columns))
+    };
+    indexes.query_map([], |row| row.try_into())?.map(named).collect()
 }
 
 /// Returns the time functions that SQLite calls as pure functions, each with a table for whose rows it does.

@@ -275,7 +275,14 @@ impl<M: SqliteMachine> StampedMachine<M::Command, Output<M>, M::Query, Answer<M>
 
     fn check(&mut self) -> Result<(), MachineError> {
         self.check_files()?;
-        let db = &self.connection()?.db;
-        if db.is_autocommit() { self.shared.writing(|| self.files.shrink(db)) } else { Ok(()) }
+        if !self.connection()?.db.is_autocommit() {
+            return Ok(());
+        }
+        let (timeout, db) = (self.files.query_timeout()?, &self.connection()?.db);
+        let shrink = || self.files.shrink(db);
+        match timeout {
+            Some(timeout) => self.shared.writing_alone(timeout, shrink),
+            None => self.shared.writing(shrink),
+        }
     }
 }

@@ -146,3 +146,15 @@ fn nodes_in_one_process_cannot_share_a_replica() {
     let error = started.err().expect("two nodes are refused").to_string();
     assert!(error.contains("a `Replica` serves one node"), "{error}");
 }
+
+/// SQLite recurses for each wildcard.
+#[test]
+fn longest_pattern_overflows_no_stack() {
+    let cluster = Cluster::with(USERS);
+    let (db, pattern) = (cluster.db(0).with_level(ReadLevel::Local), "%a".repeat(24_999));
+    db.execute(ADD, ["a".repeat(30_000)]).wait().unwrap();
+    cluster.await_number(COUNT, 1);
+    assert_eq!(db.query_one("SELECT id FROM users WHERE name LIKE ?", [&pattern]).wait(), Ok(1));
+    db.execute("DELETE FROM users WHERE name LIKE ?", [&pattern]).wait().unwrap();
+    cluster.await_number(COUNT, 0);
+}

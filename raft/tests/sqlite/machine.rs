@@ -114,6 +114,11 @@ impl Node {
         Self::open(directory(), Scripts(setup))
     }
 
+    /// Creates a node whose files may be large.
+    pub(crate) fn on_disk() -> Self {
+        Self::open(TempDir::new().unwrap(), Scripts(""))
+    }
+
     fn open(directory: TempDir, scripts: Scripts) -> Self {
         let mut machine = Sqlite::open_concurrent(directory.path().join("db"), scripts).unwrap();
         let applied = machine.applied().unwrap().map_or(0, |it| it.index.get() as usize);

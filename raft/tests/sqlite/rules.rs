@@ -1,8 +1,11 @@
 //! The rules for commands and queries, and the checks of the file, on one machine.
 
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use raft::DurableMachine;
+use raft::durable::stamped::Deadline;
 use raft::sqlite::rusqlite::Connection;
 
 use crate::machine::{CARELESS, ENDLESS, MIGRATION, Node, run};
@@ -53,6 +56,10 @@ fn rejected_command_names_its_cause_and_spares_its_neighbours() {
         (
             "CREATE TABLE u (v REFERENCES t DEFERRABLE INITIALLY DEFERRED); INSERT INTO u VALUES (0)",
             "FOREIGN KEY",
+        ),
+        (
+            "CREATE TABLE u (rootpage, v); UPDATE u SET rootpage = 0, v = (SELECT rootpage FROM sqlite_schema)",
+            "`rootpage`",
         ),
         ("INSERT INTO t (v) VALUES ('NOW')", "pass CURRENT_TIMESTAMP"),
         ("SELECT time('now', 'localtime')", "time zone"),
@@ -261,4 +268,63 @@ fn rules_spare_the_statements_next_to_them() {
         .unwrap();
     node.write(&format!("{MIGRATION} INSERT INTO tree VALUES (2, 1)")).unwrap();
     assert!(node.write(&format!("{MIGRATION} INSERT INTO tree VALUES (3, 0)")).is_err());
+}
+
+#[test]
+fn new_column_cannot_change_the_meaning_of_an_index() {
+    let mut node = node(
+        r#"CREATE TABLE "t" (name, status); CREATE INDEX "i" ON "t" ("name") WHERE status <> "deleted";
+        INSERT INTO t VALUES ('a', 'deleted')"#,
+    );
+    let rejected = node.write("ALTER TABLE t ADD COLUMN Deleted DEFAULT 0").unwrap_err();
+    assert!(rejected.message.contains("single quotes"), "{rejected}");
+    for sql in ["ADD COLUMN t", "ADD COLUMN i", "RENAME name TO title"] {
+        node.write(&format!("ALTER TABLE t {sql}")).unwrap();
+    }
+    node.write("DELETE FROM t").unwrap();
+}
+
+#[test]
+fn write_behind_a_search_table_is_rejected_or_has_the_same_effect_after_a_restart() {
+    let mut named_alike = node("CREATE VIRTUAL TABLE f USING fts5(f_content)");
+    assert!(named_alike.write("DELETE FROM f_config").is_err());
+    let [kept, restarted] = [false, true].map(|restarts| {
+        let mut node = node(
+            "CREATE TABLE f_content (v); CREATE VIRTUAL TABLE f USING fts5(v, content = 'f_content')",
+        );
+        node.write("INSERT INTO f VALUES ('a')").unwrap();
+        node.write("DELETE FROM f_config").unwrap();
+        node.commit();
+        if restarts { node.restart() } else { node }.write("INSERT INTO f VALUES ('b')")
+    });
+    assert_eq!(kept, restarted);
+}
+
+#[test]
+fn overlapping_queries_do_not_let_the_log_of_sqlite_grow_forever() {
+    let mut node = Node::on_disk();
+    node.write("CREATE TABLE t AS SELECT 0 AS v").unwrap();
+    let (readers, wal) = (node.machine.as_stamped().unwrap().readers().unwrap(), node.path());
+    let (endless, is_done) = (format!("{ENDLESS} SELECT max(i) FROM n, t"), AtomicBool::new(false));
+    let has_shrunk = std::thread::scope(|scope| {
+        for millis in [31, 43, 59] {
+            let (readers, endless, is_done) = (&readers, &endless, &is_done);
+            scope.spawn(move || {
+                while !is_done.load(Ordering::Relaxed) {
+                    let deadline = Deadline::default().after(Some(Duration::from_millis(millis)));
+                    assert!(readers.query(endless, None, &deadline).is_err());
+                }
+            });
+        }
+        let mut largest = 0;
+        let has_shrunk = (0..1_000).any(|_| {
+            node.write("UPDATE t SET v = randomblob(1000000)").unwrap();
+            node.machine.as_stamped().unwrap().check().unwrap();
+            let size = wal.with_file_name("db-wal").metadata().unwrap().len();
+            size < std::mem::replace(&mut largest, size)
+        });
+        is_done.store(true, Ordering::Relaxed);
+        has_shrunk
+    });
+    assert!(has_shrunk);
 }
