@@ -8,7 +8,7 @@ use cluster::net::{ClusterId, Limits, Reason, Remote, Server, StartError, parse_
 
 use crate::net::{LONG, ask, doors, first_of, orders, remote, submit};
 use crate::net_hostile::{CLIENT, WELCOME, admitted, connect, hello, next_frame, traffic, welcome};
-use crate::scribe::{Ask, Config, Scribe, eventually, n};
+use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
 fn invalid_field<T>(started: Result<T, StartError>) -> Option<&'static str> {
     started.err().map(|error| match error {
@@ -124,4 +124,24 @@ fn pending_requests_use_just_under_a_fifth_of_the_memory() {
     eventually("only requests remain", || {
         (1500..1800).contains(&traffic(&server, "net-waiting-bytes"))
     });
+}
+
+#[test]
+fn node_that_reads_nothing_leaves_a_client_memory_for_other_nodes() {
+    const LENGTH: usize = 1 << 20;
+    let (mut listeners, nodes) = doors(2);
+    let builder = Server::<Scribe>::builder(orders(), n(2), Config::default());
+    let _healthy = builder.nodes(nodes.clone()).listener(listeners.remove(1)).start().unwrap();
+    let (frame_max, memory_max) = (2 * LENGTH, 16 * LENGTH);
+    let limits = Limits { frame_max, memory_max, greeting_timeout: LONG, ..Limits::default() };
+    let port = Remote::<Scribe>::builder(orders(), nodes).limits(limits).connect().unwrap();
+    let _first = submit(&*port, Ask::Count);
+    let mut accepted = listeners[0].incoming().map(Result::unwrap);
+    let is_client = |stream: &mut _| next_frame(stream).is_some_and(|it| it.1[15] != 0);
+    let mut deaf = accepted.find_map(|mut it| is_client(&mut it).then_some(it)).unwrap();
+    deaf.write_all(&welcome()).unwrap();
+    assert!(next_frame(&mut deaf).is_some(), "the first request");
+    let large = || Ask::Weigh(vec![0; LENGTH]);
+    assert!((0..200).any(|_| submit(&*port, large()).try_recv().is_ok()), "the buffer fills");
+    assert_eq!(ask(&*port, 2, large()), Ok(Answer::Count(LENGTH as u64)));
 }

@@ -28,6 +28,9 @@ pub struct Limits {
     /// On a server, clients can use at most half of this budget, and their pending requests less than a fifth. This
     /// leaves room for messages between nodes, which are needed to answer requests. The value must be at least eight
     /// times `frame_max`, because a frame is held twice while it is decoded.
+    ///
+    /// A send buffer takes no further messages or requests while it exceeds half of the unused budget. Slow nodes
+    /// therefore leave room for the others.
     pub memory_max: usize,
     /// The maximum size of the send buffer to a single peer, in bytes. Further messages are dropped. The default is 64
     /// MiB.

@@ -298,6 +298,9 @@ fn send<Q: serde::Serialize, P>(
     request: Q,
     reply: ReplyTo<P>,
 ) -> Option<(ReplyTo<P>, NoAnswer)> {
+    if connection.is_backlogged() {
+        return Some((reply, NoAnswer::Unreachable));
+    }
     *asked += 1;
     match connection.push(Kind::Request, &RequestFrame { tag: *asked, request }) {
         PushOutcome::NeedsFlush => connection.flush(),

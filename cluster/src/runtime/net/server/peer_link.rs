@@ -117,7 +117,10 @@ impl PeerLink {
     pub(crate) fn push(&self, message: &impl Serialize, skips_duplicate: bool) {
         let connection = lock(&self.connection);
         let pushed = match &*connection {
-            Some(connection) if connection.waiting() < self.net.limits.link_max => {
+            Some(connection)
+                if connection.waiting() < self.net.limits.link_max
+                    && !connection.is_backlogged() =>
+            {
                 connection.push_with(Kind::Message, message, skips_duplicate)
             }
             Some(_) | None => PushOutcome::Closed,

@@ -28,6 +28,12 @@ impl Budget {
         self.taken.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of bytes that can still be taken.
+    fn free(&self) -> usize {
+        let own = self.max.saturating_sub(self.taken());
+        self.whole.as_ref().map_or(own, |whole| own.min(whole.free()))
+    }
+
     /// Returns an empty share.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         Share { budget: Arc::clone(self), bytes: 0 }
@@ -69,6 +75,12 @@ pub(crate) struct Share {
 }
 
 impl Share {
+    /// Returns `true` if the share exceeds half of what its budget has left. If such shares stop growing, any number of
+    /// them leave room for others.
+    pub(crate) fn is_excessive(&self) -> bool {
+        self.bytes > self.budget.free() / 2
+    }
+
     /// Resizes the share to `bytes`. Returns `false` if the budget has too little left. Shrinking always succeeds.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {
         if bytes <= self.bytes {
@@ -118,5 +130,15 @@ mod tests {
         assert_eq!((half.taken(), whole.taken()), (0, 9), "a failure charges nothing");
         drop((second, third));
         assert_eq!(whole.taken(), 0);
+    }
+
+    #[test]
+    fn share_is_excessive_beyond_half_of_the_rest() {
+        let whole = Budget::new(12);
+        let mut share = whole.quarters(4).take(4).expect("there is enough");
+        assert!(!share.is_excessive());
+        let _other = whole.take(1).expect("there is enough");
+        assert!(share.is_excessive());
+        assert!(share.resize(3) && !share.is_excessive());
     }
 }

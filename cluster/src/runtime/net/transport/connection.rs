@@ -171,6 +171,11 @@ impl Connection {
         lock(&self.inner).as_ref().map_or(0, |inner| inner.waiting.len())
     }
 
+    /// Returns `true` if further messages or requests would starve other connections of memory.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        lock(&self.inner).as_ref().is_some_and(|inner| inner.share.is_excessive())
+    }
+
     /// Writes as much as possible without blocking. The reading thread writes the rest when the socket becomes
     /// writable, and handles failures.
     pub(crate) fn flush(&self) {

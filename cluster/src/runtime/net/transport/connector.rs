@@ -12,6 +12,7 @@
 //! An IP address resolves immediately, whereas a host name is looked up for every attempt. If a name has several
 //! addresses, they are tried in turn without a backoff, and the attempt fails only when all have failed.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -80,6 +81,8 @@ pub(crate) struct Connector {
     /// The index of the address of `at`.
     turn: usize,
     at: Destination,
+    /// The destinations of the other addresses that have been tried, in turn. Each keeps its unfinished lookup.
+    tried: VecDeque<Destination>,
     token: Token,
     state: State,
     /// The next backoff, before jitter is applied.
@@ -129,6 +132,7 @@ impl Connector {
             line,
             to,
             at: Destination::new(addresses[0].clone(), net.resolve),
+            tried: VecDeque::new(),
             addresses,
             turn: 0,
             token,
@@ -169,6 +173,7 @@ impl Connector {
         // A refused connection at a new address does not prove that the process at the old address has exited.
         self.met &= addresses[0] == self.addresses[self.turn];
         self.at = Destination::new(addresses[0].clone(), self.net.resolve);
+        self.tried.clear();
         (self.addresses, self.turn, self.earlier_refusal) = (addresses, 0, None);
         self.rest = self.net.limits.rest_min;
     }
@@ -449,7 +454,11 @@ impl Connector {
         }
         if !was_open && self.addresses.len() > 1 {
             self.turn = (self.turn + 1) % self.addresses.len();
-            self.at = Destination::new(self.addresses[self.turn].clone(), self.net.resolve);
+            let has_tried_all = self.tried.len() + 1 == self.addresses.len();
+            let next = self.tried.pop_front_if(|_| has_tried_all).unwrap_or_else(|| {
+                Destination::new(self.addresses[self.turn].clone(), self.net.resolve)
+            });
+            self.tried.push_back(std::mem::replace(&mut self.at, next));
             // A refusal at the next address does not show that the process at this one has exited.
             self.met = false;
         }
