@@ -1,10 +1,11 @@
 //! The client's side of a backup.
 
 use std::io::Write;
+use std::task::Waker;
 use std::time::Duration;
 
-use cluster::TooLong;
-use cluster::call::{CallError, Caller, RetryDecision, RoutedRequest};
+use cluster::call::{Attempt, CallError, Caller, Operation, Prepared, RetryDecision};
+use cluster::{NodeId, TooLong};
 
 use super::error::Error;
 use super::file::{Summary, Writer};
@@ -12,6 +13,8 @@ use super::protocol::{Manifest, Reply, Request, Source};
 
 /// The pause before a read is repeated because the node had no bytes ready.
 const POLL: Duration = Duration::from_millis(5);
+/// The pause before a read is repeated because its connection has failed.
+const RECONNECT: Duration = Duration::from_millis(50);
 /// The number of attempts among which the timeout of the first request is divided.
 const ATTEMPTS: u32 = 3;
 
@@ -27,25 +30,69 @@ pub fn download_from<N: Source>(
     to: impl Write,
 ) -> Result<Summary, Error> {
     let mut exporter = None;
-    let send = |request| {
-        let request = RoutedRequest {
-            request: N::backup_request(request),
-            timeout,
-            // A chunk gets the whole timeout, because a resent request discards the reply that is in transit.
-            silence_max: Some(if exporter.is_some() { timeout } else { timeout / ATTEMPTS }),
-            heard: RetryDecision::by_redirection::<N>,
-        };
-        let reply = caller.start(exporter, timeout, request).wait();
-        exporter = Some(reply.node);
-        match reply.outcome {
-            Err(CallError::TooLong(TooLong::UNREADABLE_REQUEST)) => Err(Error::Refused(format!(
-                "{} does not support backups; upgrade every node of the cluster",
-                reply.node
-            ))),
-            outcome => N::backup_reply(outcome?),
+    let send = |request: Request| {
+        // A chunk gets the whole timeout, because no other node has it.
+        let silence_max = if exporter.is_some() { timeout } else { timeout / ATTEMPTS };
+        let begun = platform::now();
+        loop {
+            let exchange = Exchange { request: request.clone(), silence_max };
+            let (node, outcome) = caller.start(exporter, timeout, exchange).wait();
+            exporter = Some(node);
+            match outcome {
+                // The connection has failed, but the node may still have the export.
+                Err(CallError::Unknown { .. } | CallError::Unavailable { .. })
+                    if matches!(request, Request::Read { .. })
+                        && platform::since(begun) < timeout =>
+                {
+                    platform::thread::sleep(RECONNECT);
+                }
+                Err(CallError::TooLong(TooLong::UNREADABLE_REQUEST)) => {
+                    let why = "does not support backups; upgrade every node of the cluster";
+                    return Err(Error::Refused(format!("{node} {why}")));
+                }
+                outcome => return N::backup_reply(outcome?),
+            }
         }
     };
     download(send, to)
+}
+
+/// A request of a download. Its result includes the node that was asked last.
+struct Exchange {
+    request: Request,
+    silence_max: Duration,
+}
+
+impl<N: Source> Operation<N> for Exchange {
+    type Output = (NodeId, Result<N::Response, CallError>);
+
+    fn prepare(&mut self, _: Attempt, _: &dyn Fn() -> Waker) -> Prepared<N::Request, Self::Output> {
+        Prepared::Send(N::backup_request(self.request.clone()))
+    }
+
+    fn on_response(
+        &mut self,
+        response: N::Response,
+        attempt: Attempt,
+    ) -> RetryDecision<Self::Output> {
+        match N::redirect(&response) {
+            Some(redirect) => RetryDecision::Redirect(redirect.to),
+            None => RetryDecision::Done((attempt.node, Ok(response))),
+        }
+    }
+
+    fn on_error(&mut self, error: CallError, last: Attempt) -> Self::Output {
+        (last.node, Err(error))
+    }
+
+    fn silence_max(&self, _: u32) -> Option<Duration> {
+        Some(self.silence_max)
+    }
+
+    /// A snapshot can take long to open, and each repetition of [`Request::Begin`] would open another one.
+    fn may_run_long(&self) -> bool {
+        true
+    }
 }
 
 /// Writes a backup to `to`, holding one chunk in memory at a time. Blocks until the backup is complete.

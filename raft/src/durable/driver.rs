@@ -210,7 +210,7 @@ impl<S: StateMachine> Driver<S> {
                 if core.configuration().contains(from)
                     && self.comparison.on_audit(from, (disk, index, hash), core)
                 {
-                    self.report_problem(core);
+                    self.on_verdict(core, out);
                 }
             }
         }

@@ -255,7 +255,7 @@ impl Exports {
         self.close_if(runner, out, |_, export| now.monotonic.since(export.used_at) > IDLE_MAX);
     }
 
-    /// Closes the snapshots that the machine has opened, because it is about to replace its state.
+    /// Closes the snapshots that the machine has opened, because its state is wrong or about to be replaced.
     pub(super) fn close_opened<S: StateMachine>(
         &mut self,
         runner: &mut Runner<S>,

@@ -3,12 +3,13 @@
 use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use cluster::call::{CallError, Caller};
 use cluster::store::{Journal, Store};
-use cluster::{Extended, Members, Node, NodeId, Port, ReplyTo};
+use cluster::{Extended, Members, NoAnswer, Node, NodeId, Port, ReplyTo};
 use raft::backup::{Error, Reader, Reply, Request, Restore, download, download_from, save};
 use raft::recovery::{RecoveryError, Survivor};
 use raft::service::{ServiceReply, ServiceRequest};
@@ -104,6 +105,52 @@ fn slow_chunk_is_requested_once_and_gets_the_whole_timeout() {
     let pending = std::mem::take(&mut *node.pending.lock().unwrap());
     let requests = Vec::from_iter(pending.into_iter().map(|(request, _)| request));
     assert_eq!(requests, [Request::Read { export: 1, offset: 0 }]);
+}
+
+/// Passes each request to the test.
+struct Relay([NodeId; 2], Sender<(NodeId, Request, PendingReply)>);
+
+impl Port<Service<Counter>> for Relay {
+    fn members(&self) -> &[NodeId] {
+        &self.0
+    }
+
+    fn submit(
+        &self,
+        to: NodeId,
+        request: <Service<Counter> as Node>::Request,
+        reply: PendingReply,
+    ) {
+        let Err(ServiceRequest::Backup(request)) = request.into_released() else { unreachable!() };
+        self.1.send((to, request, reply)).unwrap();
+    }
+}
+
+#[test]
+fn download_accepts_a_slow_start_and_survives_a_lost_connection() {
+    let (sender, requests) = channel();
+    let caller = Caller::over(Arc::new(Relay([n(1), n(2)], sender)));
+    let timeout = Duration::from_secs(6);
+    let download = std::thread::spawn(move || download_from(&caller, timeout, Vec::new()));
+    let next = |node, expected| {
+        let (to, request, reply) = requests.recv_timeout(LONG).unwrap();
+        assert_eq!((to, request), (n(node), expected));
+        reply
+    };
+    let wrap = |reply| Ok(Extended::Extension(ServiceReply::Backup(reply)));
+    let (slow, _silent) = (next(1, Request::Begin), next(2, Request::Begin));
+    slow.complete(wrap(begun()));
+    let read = |offset| Request::Read { export: 1, offset };
+    for (request, outcome) in [
+        (read(0), Err(NoAnswer::Unreachable)),
+        (read(0), Err(NoAnswer::Lost)),
+        (read(0), wrap(data(&[42]))),
+        (read(1), wrap(Reply::End)),
+        (Request::Close { export: 1 }, wrap(Reply::Closed)),
+    ] {
+        next(1, request).complete(outcome);
+    }
+    assert_eq!(download.join().unwrap().unwrap().bytes, 1);
 }
 
 #[test]

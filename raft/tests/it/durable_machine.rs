@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::store::StoreError;
 use cluster::{DIVERGED, Node};
-use raft::backup::download;
+use raft::backup::{self, Reply, download};
 use raft::service::{ServiceReply, ServiceRequest};
 use raft::{Change, Durable, Error, ReadLevel, Request};
 
@@ -118,6 +118,18 @@ fn audit_outvotes_a_node_only_if_a_majority_agrees_on_another_state() {
         assert_eq!([1, 2, 3, 4].map(advises).map(u64::from), outvoted);
         assert_eq!(nodes.node(1).raft().is_leader(), outvoted[0] == 0);
     }
+}
+
+#[test]
+fn outvoted_node_does_not_finish_a_backup() {
+    let (tapes, mut nodes) = start(3, true);
+    let Reply::Begun { export, .. } = nodes.backup(backup::Request::Begin) else { panic!() };
+    let read = backup::Request::Read { export, offset: 0 };
+    assert_matches!(nodes.backup(read.clone()), Reply::Data(_));
+    nodes.write([0]);
+    tapes.of(1).hash = 7;
+    nodes.run_until(|it| it.gauges(DIVERGED)[0] == 1);
+    assert_eq!(nodes.backup(read), Reply::Gone);
 }
 
 #[test]

@@ -25,14 +25,16 @@ pub(crate) struct Services<S: StateMachine> {
     pub(crate) clock: Timestamp,
     /// The node that neither sends nor receives messages.
     pub(crate) isolated: Option<u32>,
+    /// The node that receives messages, but sends none.
+    pub(crate) muted: Option<u32>,
 }
 
 impl<S: StateMachine> Services<S> {
     pub(crate) fn led(count: u32, config: Config<S>) -> Self {
         let config = config.with_rank(|node| node.get() - 1);
         let hosts = (1..=count).map(|id| (id, Machine::default())).collect();
-        let (wires, requests, answers, clock, isolated) = Default::default();
-        let mut nodes = Self { config, hosts, wires, requests, answers, clock, isolated };
+        let (wires, requests, answers, clock, isolated, muted) = Default::default();
+        let mut nodes = Self { config, hosts, wires, requests, answers, clock, isolated, muted };
         (1..=count).for_each(|id| nodes.reboot(id));
         nodes.run(SECOND);
         nodes
@@ -75,7 +77,9 @@ impl<S: StateMachine> Services<S> {
         let connects = |to| self.isolated.is_none_or(|it| it != id && n(it) != to);
         for effect in out {
             match effect {
-                Effect::Send { to, message: body, .. } if connects(to) => {
+                Effect::Send { to, message: body, .. }
+                    if connects(to) && self.muted != Some(id) =>
+                {
                     self.wires.push_back((to.get(), Input::Message { from: n(id), body }));
                 }
                 Effect::Respond { request, response, .. } => {

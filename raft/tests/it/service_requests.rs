@@ -73,6 +73,17 @@ fn idle_watch_is_held_for_half_a_second_and_an_isolated_node_redirects_it() {
 }
 
 #[test]
+fn follower_that_receives_only_heartbeats_redirects_a_watch() {
+    let mut nodes = Services::led(3, Config::new(Counter::default()).with_inflight_max(1));
+    nodes.muted = Some(3);
+    nodes.write(vec![Command::Increment; 5]);
+    let applied = nodes.gauges("applied");
+    assert!(applied[2] < applied[0], "{applied:?}");
+    let reply = nodes.call(3, watch(applied[2] + 1)).into_released();
+    assert_matches!(reply, Ok(Err(Error::NotLeader { leader: Some(_) })));
+}
+
+#[test]
 fn watch_returns_bounded_batches_from_the_oldest_retained_entry() {
     let config = Config::new(Counter::default()).with_snapshot_every(10).with_keep_behind(4);
     let mut nodes = Services::led(1, config.with_append_bytes_max(24));

@@ -102,7 +102,15 @@ impl<S: StateMachine> Driver<S> {
             core,
             out,
         ) {
-            self.report_problem(core);
+            self.on_verdict(core, out);
+        }
+    }
+
+    /// Handles a change in the comparison of the audits.
+    pub(super) fn on_verdict(&mut self, core: &Raft<S>, out: &mut Out<S>) {
+        self.report_problem(core);
+        if self.comparison.audits.is_outvoted() {
+            self.exports.close_opened(&mut self.runner, out);
         }
     }
 
