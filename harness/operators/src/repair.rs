@@ -43,6 +43,7 @@ const REMEDIES: &[&str] = &[
     "run that command again",
     "run the restore again",
     "start only that node",
+    "start with the previous quorums",
     "start with the previous replication",
     "stop the process that uses it",
 ];

@@ -161,8 +161,8 @@ fn check_open_redis_port(tester: &mut Tester) -> Outcome {
 fn check_spellings(tester: &mut Tester) -> Outcome {
     let site = tester.site.clone();
     let ([separator, prefix, end], timeout) = (
-        [&[",", ";", ",,"][..], &["", "n", "N"], &["", ",", "\r"]]
-            .map(|all| all[tester.rng.index(3)]),
+        [&[",", ";", ",,", ", "][..], &["", "n", "N"], &["", ",", "\r"]]
+            .map(|all| all[tester.rng.index(all.len())]),
         [
             "--timeout 2S",
             "--timeout=1s500ms\r",

@@ -222,6 +222,11 @@ fn check_listings(tester: &mut Tester) -> Outcome {
     let [records, bytes] =
         ["cluster_lock_records", "cluster_lock_record_bytes"].map(|it| metrics.get(it));
     ensure!(Some(0) < records && records < bytes, "{records:?} locks have {bytes:?} bytes");
+    // Holders and waiters need only a few requests per second, for renewals and long polls.
+    sleep(2 * SECOND);
+    let [before, after] = [&metrics, &tester.metrics(tester.leader()?.1)?]
+        .map(|it| it.labelled("cluster_requests_total", "answered"));
+    ensure!(after <= before + 40, "idle clients send {} requests in 2 s", after - before);
     let table = tester.expect("locks", 0, &["waiters"])?;
     let cells = row(&table, "listed")?;
     same("the TTL and the waiters", [cells[3], cells[5]], ["30s", "1"])?;

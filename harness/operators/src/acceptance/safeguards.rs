@@ -8,10 +8,12 @@ mod files;
 mod founding;
 mod layouts;
 mod lists;
+mod quorums;
 mod recoveries;
 mod restores;
 mod skips;
 mod voters;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,6 +66,8 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (has_log, ("the id of a lost node cannot be used again", recoveries::check_reused_id)),
         (has_log, ("a mistyped voter cannot be removed", restores::check_unlisted_voter)),
         (is_quorum, ("a layout change cannot be aborted", layouts::check_abort)),
+        (is_quorum, ("a change of the quorums is handled wrongly", quorums::check)),
+        (is_raft, ("a change of a witness is handled wrongly", witnesses::check)),
         (is_raft, ("a deleted command is handled wrongly", skips::check)),
     ];
     // The datacentres would repeat each typing error, and the nodes would refuse that first.
