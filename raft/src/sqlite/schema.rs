@@ -70,7 +70,7 @@ impl Schema {
             {
                 return Err(refusal(format!(
                     "a command cannot add the column `{column}`, because the string \"{column}\" would then name it in \
-                     `{index}`; create that index again with single quotes"
+                     the index `{index}`; create that index again with single quotes"
                 )));
             }
         }
@@ -116,7 +116,8 @@ impl Schema {
     }
 }
 
-/// Returns `true` if a virtual table has the option `content = NAME_content`, where `NAME` is its own name.
+/// Returns `true` if a virtual table has the option `content = NAME_content`, where `NAME` is its own name. FTS5
+/// accepts abbreviations of the option.
 fn has_false_shadow(db: &Connection) -> Result<bool> {
     let bare =
         |text: String| text.replace(|it: char| it.is_whitespace() || "'\"`[]".contains(it), "");
@@ -125,24 +126,25 @@ fn has_false_shadow(db: &Connection) -> Result<bool> {
     )?;
     let tables = tables.query_map([], |row| <(String, String)>::try_from(row))?;
     let mut tables = tables.collect::<Result<Vec<_>>>()?.into_iter();
-    Ok(tables.any(|(name, sql)| bare(sql).contains(&format!("content={}_content", bare(name)))))
+    Ok(tables.any(|(name, sql)| bare(sql).contains(&format!("={}_content", bare(name)))))
 }
 
-/// Returns the definitions of the indexes that contain double quotes, each with the columns that it names in such quotes.
+/// Returns the indexes that contain double quotes, each with the columns that it names in such quotes. An index is given as
+/// its name and its terms, which a renamed table keeps.
 ///
 /// SQLite takes any other text in double quotes for a string. A new column of that name makes the index corrupt.
 fn quoted_columns(db: &Connection) -> Result<BTreeMap<String, Vec<String>>> {
     let mut indexes = db.prepare(
-        "SELECT tbl_name, sql FROM main.sqlite_schema WHERE type = 'index' AND sql GLOB '*(*\"*'",
+        "SELECT name, tbl_name, sql FROM main.sqlite_schema WHERE type = 'index' AND sql GLOB '*(*\"*'",
     )?;
-    let named = |index: Result<(String, String)>| {
-        let (table, sql) = index?;
+    let named = |index: Result<(String, String, String)>| {
+        let (name, table, sql) = index?;
         let terms = sql.split_once('(').unwrap_or_default().1.to_ascii_lowercase();
         let mut columns = db.prepare(&format!("PRAGMA main.table_xinfo({})", quoted(&table)))?;
         let mut columns =
             columns.query_map([], |row| row.get("name"))?.collect::<Result<Vec<String>>>()?;
         columns.retain(|it| terms.contains(&quoted(&it.to_ascii_lowercase())));
-        Ok((sql, columns))
+        Ok((format!("{name} ({terms}"), columns))
     };
     indexes.query_map([], |row| row.try_into())?.map(named).collect()
 }

@@ -276,8 +276,10 @@ fn new_column_cannot_change_the_meaning_of_an_index() {
         r#"CREATE TABLE "t" (name, status); CREATE INDEX "i" ON "t" ("name") WHERE status <> "deleted";
         INSERT INTO t VALUES ('a', 'deleted')"#,
     );
-    let rejected = node.write("ALTER TABLE t ADD COLUMN Deleted DEFAULT 0").unwrap_err();
-    assert!(rejected.message.contains("single quotes"), "{rejected}");
+    for table in ["t", "t RENAME TO u; ALTER TABLE u"] {
+        let rejected = node.write(&format!("ALTER TABLE {table} ADD COLUMN Deleted")).unwrap_err();
+        assert!(rejected.message.contains("single quotes"), "{rejected}");
+    }
     for sql in ["ADD COLUMN t", "ADD COLUMN i", "RENAME name TO title"] {
         node.write(&format!("ALTER TABLE t {sql}")).unwrap();
     }
@@ -290,7 +292,7 @@ fn write_behind_a_search_table_is_rejected_or_has_the_same_effect_after_a_restar
     assert!(named_alike.write("DELETE FROM f_config").is_err());
     let [kept, restarted] = [false, true].map(|restarts| {
         let mut node = node(
-            "CREATE TABLE f_content (v); CREATE VIRTUAL TABLE f USING fts5(v, content = 'f_content')",
+            "CREATE TABLE f_content (v); CREATE VIRTUAL TABLE f USING fts5(v, cont = 'f_content')",
         );
         node.write("INSERT INTO f VALUES ('a')").unwrap();
         node.write("DELETE FROM f_config").unwrap();

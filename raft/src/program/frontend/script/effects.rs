@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::program::map::{ExpireIf, Lifetime, Map, Millis, Outcome, Write};
+use crate::program::map::{ExpireIf, Lifetime, Map, Millis, Outcome, When, Write};
 
 #[derive(Default)]
 pub(super) struct Effects {
@@ -72,11 +72,30 @@ impl Effects {
     /// Returns the writes of the completed scripts.
     pub(super) fn into_writes(mut self) -> Vec<Write> {
         self.writes.truncate(self.kept);
+        if !self.postponed.is_empty() {
+            self.merge_postponed();
+        }
         self.writes.extend(self.postponed.into_iter().map(|(key, until)| Write::Expire {
             key,
             lifetime: Lifetime::Until(until),
             when: ExpireIf::Always,
         }));
         self.writes
+    }
+
+    /// Moves postponed timestamps into the last writes of their keys where possible, which keeps the entry small.
+    fn merge_postponed(&mut self) {
+        let mut written_later = BTreeSet::new();
+        for write in self.writes.iter_mut().rev() {
+            let keys = write.keys();
+            if let Write::Store { when: When::Always, lifetime, .. }
+            | Write::Expire { lifetime, .. } = write
+                && !written_later.contains(&keys[0])
+                && let Some(until) = self.postponed.remove(&keys[0])
+            {
+                *lifetime = Lifetime::Until(until);
+            }
+            written_later.extend(keys);
+        }
     }
 }

@@ -239,6 +239,15 @@ mod tests {
     }
 
     #[test]
+    fn timestamp_in_the_last_write_of_a_key_needs_no_further_write() {
+        let mut view = view(true);
+        assert_eq!(call(&mut view, "set k 1 pxat 9000"), Ok(Reply::Ok));
+        view.end_script(true);
+        let writes = view.effects.into_writes();
+        assert!(matches!(writes[..], [Write::Store { lifetime: Lifetime::Until(9_000), .. }]));
+    }
+
+    #[test]
     fn writes_are_downgraded_until_all_members_are_upgraded() {
         for is_upgraded in [false, true] {
             let mut view = view(is_upgraded);
