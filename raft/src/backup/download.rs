@@ -20,7 +20,8 @@ const ATTEMPTS: u32 = 3;
 
 /// Writes a backup of the cluster behind `caller` to `to`. Blocks until the backup is complete.
 ///
-/// `timeout` applies to each request, not to the whole backup.
+/// `timeout` applies to each request, not to the whole backup. If a connection fails, the request for a chunk is
+/// repeated until `timeout` has elapsed, and the last repetition gets a whole `timeout` too.
 ///
 /// # Errors
 /// Fails like [`download`].

@@ -75,8 +75,8 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    /// Returns `true` if the share exceeds half of what its budget has left. If such shares stop growing, any number of
-    /// them leave room for others.
+    /// Returns `true` if the share exceeds half of what its budget has left. If such shares stop growing, each leaves
+    /// most of the rest to others, apart from the frame with which it crossed that line.
     pub(crate) fn is_excessive(&self) -> bool {
         self.bytes > self.budget.free() / 2
     }
