@@ -17,11 +17,14 @@ const POLL: Duration = Duration::from_millis(5);
 const RECONNECT: Duration = Duration::from_millis(50);
 /// The number of attempts among which the timeout of the first request is divided.
 const ATTEMPTS: u32 = 3;
+/// The time that a node may take to prepare a chunk. A durable machine may first have to copy or audit its whole state.
+const STALL_MAX: Duration = Duration::from_mins(10);
 
 /// Writes a backup of the cluster behind `caller` to `to`. Blocks until the backup is complete.
 ///
 /// `timeout` applies to each request, not to the whole backup. If a connection fails, the request for a chunk is
-/// repeated until `timeout` has elapsed, and the last repetition gets a whole `timeout` too.
+/// repeated until `timeout` has elapsed, and the last repetition gets a whole `timeout` too. A node that responds
+/// may take ten minutes to prepare a chunk, or `timeout` if that is longer.
 ///
 /// # Errors
 /// Fails like [`download`].
@@ -55,7 +58,7 @@ pub fn download_from<N: Source>(
             }
         }
     };
-    download(send, to)
+    download_within(timeout.max(STALL_MAX), send, to)
 }
 
 /// A request of a download. Its result includes the node that was asked last.
@@ -101,8 +104,17 @@ impl<N: Source> Operation<N> for Exchange {
 /// `send` must deliver the first request to the leader, and all later requests to the same node.
 ///
 /// # Errors
-/// Returns the errors of `send` and `to`, [`Error::Refused`] or [`Error::Interrupted`]. Discard the output after an error.
+/// Returns the errors of `send` and `to`, [`Error::Refused`] or [`Error::Interrupted`]. Returns [`Error::Stalled`] if the
+/// node prepares no chunk for ten minutes. Discard the output after an error.
 pub fn download(
+    send: impl FnMut(Request) -> Result<Reply, Error>,
+    to: impl Write,
+) -> Result<Summary, Error> {
+    download_within(STALL_MAX, send, to)
+}
+
+fn download_within(
+    stall_max: Duration,
     mut send: impl FnMut(Request) -> Result<Reply, Error>,
     to: impl Write,
 ) -> Result<Summary, Error> {
@@ -110,7 +122,7 @@ pub fn download(
         Reply::Begun { export, manifest } => (export, manifest),
         reply => return Err(failure(reply)),
     };
-    let copied = copy(|offset| send(Request::Read { export, offset }), manifest, to);
+    let copied = copy(|offset| send(Request::Read { export, offset }), manifest, stall_max, to);
     if !matches!(copied, Err(Error::Call(_))) {
         // If this request fails, the export expires.
         let _ = send(Request::Close { export });
@@ -121,15 +133,20 @@ pub fn download(
 fn copy(
     mut read: impl FnMut(u64) -> Result<Reply, Error>,
     manifest: Manifest,
+    stall_max: Duration,
     to: impl Write,
 ) -> Result<Summary, Error> {
     let mut writer = Writer::new(to, &manifest)?;
-    let mut bytes = 0;
+    let (mut bytes, mut asked_at) = (0, platform::now());
     loop {
         match read(bytes)? {
             Reply::Data(chunk) => {
                 writer.write(&chunk)?;
                 bytes += chunk.len() as u64;
+                asked_at = platform::now();
+            }
+            Reply::Later if platform::since(asked_at) >= stall_max => {
+                return Err(Error::Stalled(stall_max));
             }
             Reply::Later => platform::thread::sleep(POLL),
             Reply::End => return Ok(Summary { manifest, bytes, checksum: writer.finish()? }),
@@ -143,5 +160,29 @@ fn failure(reply: Reply) -> Error {
         Reply::Gone => Error::Interrupted,
         Reply::Refused(reason) => Error::Refused(reason),
         reply => Error::Refused(format!("the reply {reply:?} does not match the request")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+
+    use super::*;
+    use crate::Position;
+
+    #[test]
+    fn download_closes_an_export_that_never_has_a_chunk() {
+        let manifest = Manifest { kind: "raft".into(), position: Position::default(), taken_at: 0 };
+        let mut requests = Vec::new();
+        let send = |request: Request| {
+            requests.push(request.clone());
+            assert!(requests.len() < 100, "the download does not end");
+            Ok(match request {
+                Request::Begin => Reply::Begun { export: 1, manifest: manifest.clone() },
+                _ => Reply::Later,
+            })
+        };
+        assert_matches!(download_within(2 * POLL, send, Vec::new()), Err(Error::Stalled(_)));
+        assert_eq!(requests.last(), Some(&Request::Close { export: 1 }));
     }
 }

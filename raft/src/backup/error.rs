@@ -1,6 +1,7 @@
 //! The errors of backups and restores.
 
 use std::io;
+use std::time::Duration;
 
 use cluster::InvalidConfig;
 use cluster::call::CallError;
@@ -23,6 +24,9 @@ pub enum Error {
     /// The node discarded the export before the download was complete.
     #[error("the node restarted or fell behind, or the download stalled; start the backup again")]
     Interrupted,
+    /// The node has responded, but has not prepared the next chunk within the given time.
+    #[error("the node has prepared no data for {0:?}; check its disk, or use a longer timeout")]
+    Stalled(Duration),
     /// The file does not start like a backup.
     #[error("the file is not a backup of raft or dlock")]
     NotABackup,
