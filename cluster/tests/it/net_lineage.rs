@@ -10,6 +10,7 @@ use cluster::{NoAnswer, NodeId, Port};
 use tempfile::TempDir;
 
 use crate::net::{LONG, ask, doors, orders, remote};
+use crate::net_hostile::traffic;
 use crate::scribe::{Ask, Config, Scribe, eventually, n};
 
 struct Site {
@@ -281,4 +282,20 @@ fn journal_that_an_earlier_release_has_replaced_is_accepted() {
     let passport = fs::read_to_string(site.path("alone/passport")).unwrap();
     fs::write(site.path("alone/passport"), passport.replace("format 2\n", "")).unwrap();
     site.start_alone().unwrap().ask(Ask::Count, LONG).unwrap();
+}
+
+#[test]
+fn messages_for_a_node_that_awaits_its_recovery_count_towards_its_memory() {
+    let site = Site::new();
+    let lineage = Lineage::random();
+    site.restore(1, "one", lineage).shutdown();
+    // The survivor n3 never starts, so n1 stays paused.
+    std::fs::write(site.path("one").join("succession"), "1 1 2 1 3").unwrap();
+    let (paused, peer) = (site.start(1, "one"), site.restore(2, "two", lineage));
+    eventually("they connect", || peer.peers().any(|it| it == n(1)));
+    let (port, waiting) = (remote(&site.nodes), || traffic(&paused, "net-waiting-bytes"));
+    for round in 1..=100 {
+        ask(&*port, 2, Ask::Flood { to: n(1), count: 100 }).unwrap();
+        eventually("the messages are counted", || waiting() >= 1_000 * round);
+    }
 }

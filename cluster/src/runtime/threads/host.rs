@@ -21,7 +21,7 @@ pub(crate) use super::failure::FailureNotice;
 use super::links::Delayed;
 #[cfg(feature = "net")]
 use super::mailbox::News;
-use super::mailbox::{Mail, Transport};
+use super::mailbox::{Mail, OnDelivered, Transport};
 use super::scheduler::Until;
 use super::storage::Storage;
 use super::streams::Subscribers;
@@ -79,8 +79,8 @@ pub(crate) struct Host<N: Node> {
     /// The messages delayed by a link fault, earliest first.
     delayed: BinaryHeap<Delayed<N>>,
     delayed_count: u64,
-    /// The inputs that arrived while the node was paused.
-    held: Vec<InputOf<N>>,
+    /// The inputs that arrived while the node was paused. A message keeps its share of the server's memory.
+    held: Vec<(InputOf<N>, Option<OnDelivered>)>,
     /// Mail that was removed from the inbox but deferred to the next batch.
     put_back: Option<Mail<N>>,
     /// Whether the node previously ran on a disk that has been lost.
@@ -226,17 +226,17 @@ impl<N: Node> Host<N> {
 
     fn take(&mut self, now: Now, mail: Mail<N>) -> Then {
         match mail {
-            Mail::Message { from, body, due, on_delivered } => {
-                match due {
-                    Some(due) => {
-                        self.delayed_count += 1;
-                        let count = self.delayed_count;
-                        self.delayed.push(Delayed { due, count, from, body });
-                    }
-                    None => self.handle(now, Input::Message { from, body }),
+            Mail::Message { from, body, due, on_delivered } => match due {
+                Some(due) => {
+                    self.delayed_count += 1;
+                    let count = self.delayed_count;
+                    self.delayed.push(Delayed { due, count, from, body });
                 }
-                drop(on_delivered);
-            }
+                None if self.paused => {
+                    self.held.push((Input::Message { from, body }, on_delivered));
+                }
+                None => self.handle(now, Input::Message { from, body }),
+            },
             #[cfg(feature = "net")]
             Mail::News(News::Ended(node)) => self.handle(now, Input::Ended { node }),
             #[cfg(feature = "net")]
@@ -329,7 +329,7 @@ impl<N: Node> Host<N> {
     /// Passes an input to the node. The input is held if the node is paused, and dropped if the node is down.
     fn handle(&mut self, now: Now, input: InputOf<N>) {
         if self.paused {
-            self.held.push(input);
+            self.held.push((input, None));
         } else if let Some(node) = &mut self.node {
             node.handle(now, input, &mut self.effects);
         }

@@ -53,7 +53,7 @@ impl<N: Node> Host<N> {
             }
             Control::Resume => {
                 self.paused = false;
-                for input in std::mem::take(&mut self.held) {
+                for (input, _on_delivered) in std::mem::take(&mut self.held) {
                     self.handle(now, input);
                 }
             }
