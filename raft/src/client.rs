@@ -14,7 +14,7 @@ mod handle;
 mod leader_search;
 mod promotion;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -175,7 +175,14 @@ pub(crate) struct Slot {
 ///
 /// Within a session, a sequence number is never assigned twice, and is never lower than the
 /// [`unanswered`](Slot::unanswered) of an earlier slot.
-pub(crate) struct SessionWindow(Phase);
+pub(crate) struct SessionWindow {
+    phase: Phase,
+    tickets_issued: u64,
+}
+
+/// Identifies a command that has waited for a session. Commands are woken in the order of their tickets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(u64);
 
 enum Phase {
     /// No session exists, because nothing has been written yet or the session has expired.
@@ -183,7 +190,7 @@ enum Phase {
     /// Opening a session failed. Holds the deadline of that attempt and the error.
     Failed(Instant, CallError),
     /// A session has been requested.
-    Opening(Vec<Waker>),
+    Opening(BTreeMap<Ticket, Waker>),
     Open(Window),
 }
 
@@ -208,34 +215,47 @@ pub(crate) enum Take {
 
 impl SessionWindow {
     pub(crate) fn new() -> Self {
-        Self(Phase::None)
+        Self { phase: Phase::None, tickets_issued: 0 }
     }
 
-    /// Assigns a slot to a command. If no session is open, `waker` is woken when the attempt to open a session ends.
-    /// `waits_until` is the command's deadline if the command has already waited for a session.
+    /// Assigns a slot to a command. If no session is open, the command gets a `ticket`, and `waker` is woken when the
+    /// attempt to open a session ends.
     pub(crate) fn take(
         &mut self,
-        waits_until: Option<Instant>,
+        ticket: &mut Option<Ticket>,
+        deadline: Instant,
         waker: impl FnOnce() -> Waker,
     ) -> Take {
-        match &mut self.0 {
+        let has_waited = ticket.is_some();
+        let waiter = || {
+            self.tickets_issued += 1;
+            (*ticket.get_or_insert(Ticket(self.tickets_issued)), waker())
+        };
+        match &mut self.phase {
             Phase::Open(window) => Take::Have(window.take()),
             Phase::Opening(waiting) => {
-                waiting.push(waker());
+                waiting.extend([waiter()]);
                 Take::Wait
             }
             // If no node was available, a command with a later deadline may try again.
             Phase::Failed(tried_until, error)
-                if waits_until.is_some_and(|until| {
-                    until <= *tried_until || !matches!(error, CallError::Unavailable { .. })
-                }) =>
+                if has_waited
+                    && (deadline <= *tried_until
+                        || !matches!(error, CallError::Unavailable { .. })) =>
             {
                 Take::Failed(error.clone())
             }
             Phase::None | Phase::Failed(..) => {
-                self.0 = Phase::Opening(vec![waker()]);
+                self.phase = Phase::Opening(BTreeMap::from([waiter()]));
                 Take::Open
             }
+        }
+    }
+
+    /// Records that a command has ended. Its waker would keep it in memory until a session opens.
+    pub(crate) fn leave(&mut self, ticket: Ticket) {
+        if let Phase::Opening(waiting) = &mut self.phase {
+            waiting.remove(&ticket);
         }
     }
 
@@ -250,15 +270,15 @@ impl SessionWindow {
     }
 
     fn end_opening(&mut self, phase: Phase) -> Vec<Waker> {
-        match std::mem::replace(&mut self.0, phase) {
-            Phase::Opening(waiting) => waiting,
+        match std::mem::replace(&mut self.phase, phase) {
+            Phase::Opening(waiting) => waiting.into_values().collect(),
             Phase::None | Phase::Failed(..) | Phase::Open(_) => Vec::new(),
         }
     }
 
     /// Records that the call in `slot` was answered or abandoned.
     pub(crate) fn answered(&mut self, slot: Slot) {
-        if let Phase::Open(window) = &mut self.0
+        if let Phase::Open(window) = &mut self.phase
             && window.session == slot.session
         {
             window.answered(slot.sequence);
@@ -266,13 +286,13 @@ impl SessionWindow {
     }
 
     pub(crate) fn expired(&mut self, session: SessionId) {
-        if matches!(&self.0, Phase::Open(window) if window.session == session) {
-            self.0 = Phase::None;
+        if matches!(&self.phase, Phase::Open(window) if window.session == session) {
+            self.phase = Phase::None;
         }
     }
 
     pub(crate) fn session(&self) -> Option<SessionId> {
-        match &self.0 {
+        match &self.phase {
             Phase::Open(window) => Some(window.session),
             Phase::None | Phase::Failed(..) | Phase::Opening(_) => None,
         }
@@ -309,7 +329,7 @@ mod tests {
     const SESSION: SessionId = SessionId::new(7);
 
     fn take(window: &mut SessionWindow) -> Take {
-        window.take(None, || Waker::noop().clone())
+        window.take(&mut None, Instant::now(), || Waker::noop().clone())
     }
 
     fn open() -> SessionWindow {
@@ -368,8 +388,10 @@ mod tests {
             assert_eq!(window.failed(now, error).len(), 1);
             window
         };
-        let again = |mut window: SessionWindow, waits_until| {
-            window.take(waits_until, || Waker::noop().clone())
+        let again = |mut window: SessionWindow, waits_until: Option<Instant>| {
+            window.take(&mut waits_until.map(|_| Ticket(1)), waits_until.unwrap_or(now), || {
+                Waker::noop().clone()
+            })
         };
         let (waited, obstacles) = (second, ConnectionErrors::default());
         let unavailable = CallError::Unavailable { waited, obstacles };
@@ -379,5 +401,15 @@ mod tests {
         assert_eq!(again(fail(unavailable), None), Take::Open);
         let refused = Take::Failed(CallError::Overloaded);
         assert_eq!(again(fail(CallError::Overloaded), Some(now + second)), refused);
+    }
+
+    #[test]
+    fn commands_wait_once_each_until_they_leave() {
+        let (mut window, mut tickets) = (SessionWindow::new(), [None; 3]);
+        for place in [0, 1, 2, 1] {
+            window.take(&mut tickets[place], Instant::now(), || Waker::noop().clone());
+        }
+        window.leave(tickets[0].unwrap());
+        assert_eq!(window.opened(SESSION).len(), 2);
     }
 }

@@ -12,7 +12,7 @@ use cluster::{NodeId, Port, TooLong};
 
 use crate::client::call::{Call, CallError};
 use crate::client::leader_search::LeaderSearch;
-use crate::client::{ClientState, Slot, Take};
+use crate::client::{ClientState, Slot, Take, Ticket};
 use crate::observe::{Kind, Meter, Span};
 use crate::replication::progress::transit_time;
 use crate::{
@@ -336,7 +336,8 @@ pub(crate) struct ClientRequest<S: StateMachine, T> {
     slot: Option<Slot>,
     /// Set for requests that may only be sent to a node that has just reported being the leader.
     search: Option<LeaderSearch>,
-    has_waited: bool,
+    /// Set once the request has waited for a session.
+    ticket: Option<Ticket>,
     was_sent: bool,
     /// The further time before a command is sent again. Two copies of a large one would compete for a slow link.
     transit: Duration,
@@ -378,7 +379,7 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
             read,
             slot: None,
             search: searches.then(LeaderSearch::default),
-            has_waited: false,
+            ticket: None,
             was_sent: false,
         }
     }
@@ -438,15 +439,10 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
         waker: &dyn Fn() -> Waker,
     ) -> Prepared<Request<S>, Self::Output> {
         if self.target == Target::Session && self.slot.is_none() {
-            let waits_until = self.has_waited.then_some(attempt.deadline);
-            match self.client.session_window().take(waits_until, waker) {
+            match self.client.session_window().take(&mut self.ticket, attempt.deadline, waker) {
                 Take::Have(slot) => self.slot = Some(slot),
-                Take::Wait => {
-                    self.has_waited = true;
-                    return Prepared::Wait(None);
-                }
+                Take::Wait => return Prepared::Wait(None),
                 Take::Open => {
-                    self.has_waited = true;
                     let client = Arc::clone(&self.client);
                     let open = move || client.open_session(attempt.deadline);
                     return Prepared::Wait(Some(Box::new(open)));
@@ -560,6 +556,8 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
         }
         if let Some(slot) = self.slot.take() {
             self.client.session_window().answered(slot);
+        } else if let Some(ticket) = self.ticket {
+            self.client.session_window().leave(ticket);
         }
         if kind != Kind::Session {
             self.client.dismiss();

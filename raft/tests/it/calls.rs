@@ -1,7 +1,6 @@
 //! Tests of client calls against a mock cluster: the requests that a call sends to each node, and the result it
 //! returns.
 
-use std::assert_matches;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,37 +8,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use cluster::{NoAnswer, NodeId, Port, ReplyTo, Role, TooLong};
+use cluster::{NoAnswer, NodeId, Role, TooLong};
 use raft::{
-    CallError, Change, Configuration, DiskId, Error, Handle, Kind, LogIndex, MemberStatus, Raft,
-    ReadLevel, Reply, Request, Response, Sequence, SessionId, Status, Term,
+    CallError, Change, Configuration, DiskId, Error, Handle, Kind, LogIndex, MemberStatus,
+    ReadLevel, Reply, Request, Status, Term,
 };
 
-use crate::journal::{HEAVY, Journal};
+use crate::journal::HEAVY;
 use crate::manual_cluster::n;
-use crate::mock_cluster::{Asked, LONG, MockCluster};
-
-const SHORT: Duration = Duration::from_millis(60);
-
-fn not_leader(leader: Option<u32>) -> Error {
-    Error::NotLeader { leader: leader.map(n) }
-}
-
-#[track_caller]
-fn unknown<T: std::fmt::Debug>(result: Result<T, CallError>) {
-    match result {
-        Err(error @ CallError::Unknown { .. }) => assert!(!error.is_without_effect()),
-        other => panic!("expected unknown, got {other:?}"),
-    }
-}
-
-#[track_caller]
-fn unavailable<T: std::fmt::Debug>(result: Result<T, CallError>) {
-    match result {
-        Err(error @ CallError::Unavailable { .. }) => assert!(error.is_without_effect()),
-        other => panic!("expected unavailable, got {other:?}"),
-    }
-}
+use crate::mock_cluster::{
+    Asked, LONG, MockCluster, Refusing, SHORT, not_leader, unavailable, unknown,
+};
 
 /// Replies to a status request. The node reports itself as leader if `leader` is its id.
 #[track_caller]
@@ -202,28 +181,6 @@ fn call_backs_off_in_a_redirect_loop() {
     drop(call);
 }
 
-/// A write in a session is resent with the same sequence number if the leader is deposed, crashes or silently drops it
-/// (openraft#1810, #1816, #1761; braft#531).
-#[test]
-fn session_write_is_resent_after_a_lost_reply() {
-    let mock = MockCluster::with_session();
-    let call = mock.handle.write(5);
-    let number = mock.next();
-    let submission = number.submission();
-    assert_eq!(submission, (SessionId::new(7), Sequence::new(2), Sequence::new(2), 5));
-    number.refuse(Error::Deposed);
-    let second = mock.next();
-    assert_eq!(second.submission(), submission);
-    second.fail(NoAnswer::Lost);
-    let third = mock.next();
-    assert_eq!(third.submission(), submission);
-    drop(third);
-    let fourth = mock.next();
-    assert_eq!(fourth.submission(), submission);
-    fourth.written(3);
-    assert_eq!(call.wait(), Ok(3));
-}
-
 /// Resending a write without a session could apply it twice. A leadership transfer is not resent either.
 #[test]
 fn sessionless_call_with_a_lost_reply_fails_as_unknown() {
@@ -338,106 +295,6 @@ fn timeout_error_reports_whether_the_call_may_have_taken_effect() {
     unavailable(turned_away.with_timeout(SHORT).write(6).wait());
 }
 
-/// All nodes reject requests immediately, as they do after shutdown. A write that is waiting for a session must not
-/// retry faster as its deadline approaches.
-#[test]
-fn session_retries_do_not_speed_up_near_the_deadline() {
-    let nodes = Arc::new(Refusing::default());
-    let handle = Handle::over(Arc::clone(&nodes) as Arc<dyn Port<Raft<Journal>>>);
-    let handle = handle.with_timeout(SHORT);
-    let calls = [handle.write(1), handle.write(2)];
-    calls.into_iter().for_each(|call| unavailable(call.wait()));
-    let asked = nodes.asked.load(Ordering::Relaxed);
-    assert!((1..100).contains(&asked), "asked {asked} times within {SHORT:?}");
-}
-
-/// A cluster in which no node knows a leader. The nodes reply synchronously, because an attempt still in flight at the
-/// deadline would make the outcome unknown.
-#[derive(Default)]
-struct Refusing {
-    asked: AtomicUsize,
-}
-
-impl Port<Raft<Journal>> for Refusing {
-    fn members(&self) -> &[NodeId] {
-        const { &[NodeId::new(1), NodeId::new(2), NodeId::new(3)] }
-    }
-
-    fn submit(&self, _: NodeId, _: Request<Journal>, reply: ReplyTo<Response<Journal>>) {
-        self.asked.fetch_add(1, Ordering::Relaxed);
-        reply.complete(Ok(Err(not_leader(None))));
-    }
-}
-
-/// An expired session is replaced if no attempt can have taken effect. Otherwise the outcome is unknown (thesis §6.3).
-#[test]
-fn thesis_6_3_expired_session_is_replaced_unless_a_write_is_in_doubt() {
-    let mock = MockCluster::with_session();
-    let call = mock.handle.write(5);
-    mock.next().refuse(Error::SessionExpired);
-    mock.open(11);
-    let again = mock.next();
-    assert_eq!(again.submission(), (SessionId::new(11), Sequence::new(1), Sequence::new(1), 5));
-    again.written(1);
-    assert_eq!(call.wait(), Ok(1));
-    let call = mock.handle.write(6);
-    mock.next().refuse(Error::Deposed);
-    mock.next().refuse(Error::SessionExpired);
-    unknown(call.wait());
-    mock.nothing_asked();
-}
-
-/// Each write carries the lowest sequence number that still awaits a reply. This holds when replies arrive out of
-/// order, and when a call is dropped.
-#[test]
-fn write_carries_the_lowest_unanswered_sequence_number() {
-    let mock = MockCluster::with_session();
-    let calls = [mock.handle.write(1), mock.handle.write(2), mock.handle.write(3)];
-    let asked = [mock.next(), mock.next(), mock.next()];
-    let numbers = asked.each_ref().map(|it| it.submission().1.get());
-    assert_eq!(numbers, [2, 3, 4]);
-    let unanswered = || {
-        let call = mock.handle.write(9);
-        let asked = mock.next();
-        let unanswered = asked.submission().2.get();
-        asked.written(0);
-        call.wait().unwrap();
-        unanswered
-    };
-    let [first, second, third] = asked;
-    let [one, two, three] = calls;
-    second.written(0);
-    two.wait().unwrap();
-    assert_eq!(unanswered(), 2);
-    first.written(0);
-    one.wait().unwrap();
-    assert_eq!(unanswered(), 4);
-    drop(three);
-    assert_eq!(unanswered(), 7);
-    drop(third);
-    mock.nothing_asked();
-}
-
-/// Concurrent writes through a handle and its clones wait for the same session.
-#[test]
-fn cloned_handles_share_one_session() {
-    let mock = MockCluster::new();
-    let clone = mock.handle.clone();
-    let calls = [mock.handle.write(1), clone.write(2), mock.handle.write(3)];
-    mock.open(5);
-    let mut sent: Vec<_> = (0..3)
-        .map(|_| {
-            let asked = mock.next();
-            let (session, sequence, _, command) = asked.submission();
-            asked.written(command as usize);
-            (session.get(), sequence.get())
-        })
-        .collect();
-    sent.sort_unstable();
-    assert_eq!(sent, [(5, 1), (5, 2), (5, 3)]);
-    assert_eq!(calls.map(|call| call.wait()), [Ok(1), Ok(2), Ok(3)]);
-}
-
 #[test]
 fn permanent_errors_are_returned_to_the_caller() {
     let mock = MockCluster::with_session();
@@ -462,36 +319,6 @@ fn permanent_errors_are_returned_to_the_caller() {
     other.nothing_asked();
 }
 
-/// An earlier attempt may have taken effect, so the call must retry instead of reporting `Overloaded`.
-#[test]
-fn in_doubt_write_is_retried_after_an_overload() {
-    let mock = MockCluster::with_session();
-    let call = mock.handle.write(5);
-    mock.next().refuse(Error::Deposed);
-    mock.next().refuse(Error::Overloaded);
-    mock.next().written(6);
-    assert_eq!(call.wait(), Ok(6));
-}
-
-/// A dropped call is not resent, and does not hold back the lowest unanswered sequence number.
-#[test]
-fn dropped_call_is_not_retried() {
-    let mock = MockCluster::with_session();
-    let call = mock.handle.write(5);
-    let asked = mock.next();
-    drop(call);
-    asked.refuse(Error::Deposed);
-    let resting = mock.handle.write(6);
-    mock.next().refuse(not_leader(None));
-    drop(resting);
-    let next = mock.handle.write(7);
-    let asked = mock.next();
-    assert_eq!(asked.submission().3, 7, "a dropped write was resent");
-    assert_eq!(asked.submission().2, asked.submission().1, "5 and 6 are not pending");
-    asked.written(1);
-    assert_eq!(next.wait(), Ok(1));
-}
-
 /// The call never tries another node, and fails immediately if its node is down.
 #[test]
 fn call_to_a_specific_node_is_not_redirected() {
@@ -506,33 +333,6 @@ fn call_to_a_specific_node_is_not_redirected() {
         mock.next_at(n(2)).refuse(not_leader(Some(1)));
     }
     mock.next().serve_read(call, 5);
-}
-
-/// The session stays open while a clone of the handle or a call exists.
-#[test]
-fn session_closes_after_the_last_handle_and_call_are_dropped() {
-    let mock = MockCluster::with_session();
-    let (clone, call) = (mock.handle.clone(), mock.handle.write(5));
-    let asked = mock.next();
-    let mock = mock.without_handle();
-    drop(clone);
-    mock.nothing_asked();
-    asked.written(2);
-    assert_eq!(call.wait(), Ok(2));
-    let close = mock.next();
-    assert_matches!(close.request, Request::Close(it) if it == SessionId::new(7));
-    close.refuse(Error::NotLeader { leader: Some(n(2)) });
-    mock.next_at(n(2)).answer(Ok(Reply::Closed));
-}
-
-#[test]
-fn session_opened_after_its_handle_was_dropped_is_closed() {
-    let mock = MockCluster::new();
-    drop(mock.handle.write(5));
-    let mock = mock.without_handle();
-    mock.open(5);
-    let close = mock.next();
-    assert_matches!(close.request, Request::Close(it) if it == SessionId::new(5));
 }
 
 struct Wakes(AtomicUsize);

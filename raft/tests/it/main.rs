@@ -58,6 +58,7 @@ mod service;
 mod service_calls;
 mod service_cluster;
 mod service_requests;
+mod session_calls;
 mod sessions;
 mod sim_cluster;
 mod sizes;

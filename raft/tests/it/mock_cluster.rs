@@ -1,12 +1,14 @@
 //! A mock cluster that lets a test inspect each request of a call and choose the reply.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use cluster::{NoAnswer, NodeId, Port, ReplyTo};
 use raft::{
-    Call, Error, Handle, LogIndex, Raft, Reply, Request, Response, Sequence, SessionId, Submission,
+    Call, CallError, Error, Handle, LogIndex, Raft, Reply, Request, Response, Sequence, SessionId,
+    Submission,
 };
 
 use crate::journal::Journal;
@@ -14,6 +16,28 @@ use crate::manual_cluster::n;
 
 /// A timeout that no correct run reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
+
+pub(crate) const SHORT: Duration = Duration::from_millis(60);
+
+pub(crate) fn not_leader(leader: Option<u32>) -> Error {
+    Error::NotLeader { leader: leader.map(n) }
+}
+
+#[track_caller]
+pub(crate) fn unknown<T: std::fmt::Debug>(result: Result<T, CallError>) {
+    match result {
+        Err(error @ CallError::Unknown { .. }) => assert!(!error.is_without_effect()),
+        other => panic!("expected unknown, got {other:?}"),
+    }
+}
+
+#[track_caller]
+pub(crate) fn unavailable<T: std::fmt::Debug>(result: Result<T, CallError>) {
+    match result {
+        Err(error @ CallError::Unavailable { .. }) => assert!(error.is_without_effect()),
+        other => panic!("expected unavailable, got {other:?}"),
+    }
+}
 
 /// A request that was sent to a node and awaits its reply.
 pub(crate) struct Asked {
@@ -143,5 +167,23 @@ impl Requests {
         let asked = self.next();
         assert!(matches!(asked.request, Request::Open), "{:?}", asked.request);
         asked.answer(Ok(Reply::Opened(SessionId::new(session))));
+    }
+}
+
+/// A cluster in which no node knows a leader. The nodes reply synchronously, because an attempt still in flight at the
+/// deadline would make the outcome unknown.
+#[derive(Default)]
+pub(crate) struct Refusing {
+    pub(crate) asked: AtomicUsize,
+}
+
+impl Port<Raft<Journal>> for Refusing {
+    fn members(&self) -> &[NodeId] {
+        const { &[NodeId::new(1), NodeId::new(2), NodeId::new(3)] }
+    }
+
+    fn submit(&self, _: NodeId, _: Request<Journal>, reply: ReplyTo<Response<Journal>>) {
+        self.asked.fetch_add(1, Ordering::Relaxed);
+        reply.complete(Ok(Err(not_leader(None))));
     }
 }
