@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::level::{Needed, Tally};
 use crate::message::Message;
 use crate::mutants::{Bug, Mutant, Planted};
-use crate::replica::scan::PAGE_KEYS;
+use crate::replica::scan::{PAGE_KEYS, page_bytes_max};
 use crate::request::{Keys, Reply};
 use crate::version::{Key, OpId, Version};
 
@@ -174,10 +174,32 @@ fn merge(pages: impl Iterator<Item = Page>, max: usize, planted: Planted) -> Key
     if let Some(upto) = &upto {
         newest.retain(|key, _| key <= upto);
     }
-    // The merged pages may contain more than `max` keys.
+    // Together, the pages may have too many keys, or too many bytes for a reply.
+    let (bytes_max, mut bytes) = (page_bytes_max(), 0);
+    let fitting = newest.keys().take(max).take_while(|key| {
+        bytes += key.as_str().len();
+        bytes <= bytes_max
+    });
+    let max = fitting.count().max(1);
     if newest.len() > max && !planted.has(Bug::ListingSkipsOverflow) {
         upto = newest.keys().nth(max - 1).cloned();
     }
     let keys = newest.into_iter().take(max).filter(|(_, (_, has_value))| *has_value);
     Keys { keys: keys.map(|(key, _)| key).collect(), next: upto }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_page_is_no_larger_than_the_page_of_a_node() {
+        for (length, expected) in [(1, 9), (300_000, 3), (2 << 20, 1)] {
+            let key = |node: u8| Key::from(node.to_string().repeat(length));
+            let page = |node| Page { keys: vec![(key(node), Version::ZERO, true)], is_last: true };
+            let Keys { keys, next } = merge((1..=9).map(page), PAGE_KEYS, Planted::default());
+            assert!(keys == Vec::from_iter((1..=expected).map(key)), "{} keys", keys.len());
+            assert!(next == (expected < 9).then(|| key(expected)), "keys of {length} bytes");
+        }
+    }
 }

@@ -16,7 +16,7 @@ use crate::version::{Entry, Key, OpId, Version};
 pub(crate) const PAGE_KEYS: usize = 10_000;
 
 /// Returns the approximate maximum size of a page, so that a page does not delay the other messages of either node.
-fn page_bytes_max() -> usize {
+pub(crate) fn page_bytes_max() -> usize {
     platform::limit("page bytes", 1 << 20, 128..=4096)
 }
 
