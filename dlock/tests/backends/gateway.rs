@@ -100,6 +100,29 @@ fn only_a_reply_about_the_lease_ends_or_renews_it() {
 }
 
 #[test]
+fn token_of_a_plugin_that_outlasts_a_request_is_kept() {
+    let gateway = Gateway::start();
+    *gateway.reply.lock().unwrap() = missing("dlock-session-0000000000000001");
+    let [output, runs] = ["output", "runs"].map(|name| gateway.home.path().join(name));
+    let issue = |year| {
+        let expiry = format!("{year}-01-01T00:00:00Z");
+        let status = json!({"status": {"token": "first", "expirationTimestamp": expiry}});
+        fs::write(output.with_extension("new"), status.to_string()).unwrap();
+        fs::rename(output.with_extension("new"), &output).unwrap();
+    };
+    let plugin = r#"echo >>"$1"; until cat "$0"; do [ -e "$1" ] || exit; sleep 0.02; done 2>&-"#;
+    let user = json!({"exec": {"command": "sh", "args": ["-c", plugin, output, runs]}});
+    issue(2000);
+    let backend = open(&gateway.configure(&user));
+    fs::remove_file(&output).unwrap();
+    fs::write(&runs, "").unwrap();
+    fails(backend.sessions(vec![1]), Unavailable, "in time");
+    issue(2999);
+    assert_eq!(ok(backend.sessions(vec![1])), [None]);
+    assert_eq!(fs::read_to_string(&runs).unwrap(), "\n", "the plugin ran again");
+}
+
+#[test]
 fn refused_credentials_are_loaded_again() {
     let gateway = Gateway::start();
     let client = connect(&gateway.configure(&json!({"token": "first"})));

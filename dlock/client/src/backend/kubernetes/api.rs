@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use http::header::DATE;
 use http::{Response, StatusCode};
@@ -18,11 +19,14 @@ use kube::core::{ObjectList, ObjectMeta, Request, Status, request};
 use kube::{Client, Resource};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 
 use super::lease::{Observed, labelled};
 use crate::backend::error::{Error, ErrorKind, with_causes};
 use crate::backend::pool::in_time;
 
+/// The credential plugins of cloud providers take several seconds.
+pub(super) const PLUGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The name under which the API server records this backend's changes.
 const MANAGER: &str = "dlock";
 const ROLE: &str =
@@ -37,6 +41,7 @@ pub(super) struct Leases {
     pub(super) client: Client,
     requests: Request,
     credentials: Arc<Credentials>,
+    has_plugin: bool,
 }
 
 #[derive(Default)]
@@ -53,9 +58,9 @@ struct Deleted {
 }
 
 impl Leases {
-    pub(super) fn new(client: Client) -> Self {
+    pub(super) fn new(client: Client, has_plugin: bool) -> Self {
         let requests = Request::new(Lease::url_path(&(), Some(client.default_namespace())));
-        Self { client, requests, credentials: Arc::default() }
+        Self { client, requests, credentials: Arc::default(), has_plugin }
     }
 
     /// Returns `true` if the client needs new credentials.
@@ -153,13 +158,25 @@ impl Leases {
         confirm(name, lease.metadata.name.as_deref()).and(Ok(Some(Observed { lease, now })))
     }
 
+    /// Sends a request once. If the token is due, `kube` first runs the plugin, and discards the new token together with
+    /// a dropped request. With a plugin, the request therefore outlives this future, and the retry finds the token.
+    async fn transmit(&self, request: http::Request<Body>) -> Result<Response<Body>, Error> {
+        if !self.has_plugin {
+            return self.client.send(request).await.map_err(failure);
+        }
+        let client = self.client.clone();
+        let task = tokio::spawn(timeout(PLUGIN_TIMEOUT, async move { client.send(request).await }));
+        let result = task.await.map_err(|panic| Error::new(ErrorKind::Engine, panic))?;
+        result.map_err(|_| Error::timeout())?.map_err(failure)
+    }
+
     /// Sends a request. If credentials stop working, the error is transient, and the retry loads them again.
     async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Response<Body>, Error> {
         let Credentials { have_worked, are_refused } = &*self.credentials;
         let result = match self.client.valid_until().is_some_and(|until| until <= Timestamp::now())
         {
             true => Err(Error::new(ErrorKind::Denied, "the client certificate has expired")),
-            false => self.client.send(request.map(Body::from)).await.map_err(failure),
+            false => self.transmit(request.map(Body::from)).await,
         };
         let refusal = match result {
             Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {

@@ -2,13 +2,12 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kube::{Client, Config};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::api::{Leases, failure};
+use super::api::{Leases, PLUGIN_TIMEOUT, failure};
 use super::config;
 use super::records::Records;
 use super::sessions::Sessions;
@@ -17,9 +16,6 @@ use crate::backend::notifier::Notifier;
 use crate::backend::pool::Connector;
 use crate::backend::tls;
 use crate::backend::url::Url;
-
-/// The credential plugins of cloud providers take several seconds.
-const PLUGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Server {
     pub(super) notifier: Notifier,
@@ -71,13 +67,14 @@ impl Connector for Server {
             Some(_) => self.reload().await,
             None => self.config.clone(),
         };
+        let has_plugin = config.auth_info.exec.is_some();
         // A credential plugin must not block the renewals of other clients.
         let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(failure));
         let client = timeout(PLUGIN_TIMEOUT, client).await.map_err(|_| {
             Error::new(ErrorKind::Unavailable, "the credential plugin did not finish in time")
         })?;
         let client = client.map_err(|panic| Error::new(ErrorKind::Engine, panic))??;
-        Ok(latest.insert(Leases::new(client)).clone())
+        Ok(latest.insert(Leases::new(client, has_plugin)).clone())
     }
 
     fn is_current(&self, leases: &Leases) -> bool {
