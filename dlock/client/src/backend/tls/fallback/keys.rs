@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use ring::agreement::{self, EphemeralPrivateKey, PublicKey, UnparsedPublicKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, RsaEncoding, RsaKeyPair};
+use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaEncoding, RsaKeyPair};
 use rustls::crypto::{
     ActiveKeyExchange, GetRandomFailed, KeyProvider, SecureRandom, SharedSecret, SupportedKxGroup,
 };
-use rustls::pki_types::PrivateKeyDer;
-use rustls::sign::{Signer, SigningKey};
+use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer, alg_id};
+use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme as Scheme};
 
 pub(super) static GROUPS: [Group; 3] = [
@@ -134,6 +134,17 @@ impl PrivateKey {
 impl SigningKey for PrivateKey {
     fn choose_scheme(&self, offered: &[Scheme]) -> Option<Box<dyn Signer>> {
         Some(Box::new(self.1.iter().find(|way| offered.contains(&way.scheme()))?.clone()))
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        Some(match self.1.first()? {
+            Signing::Rsa(_, pair, _) => public_key_to_spki(&alg_id::RSA_ENCRYPTION, pair.public()),
+            Signing::Ecdsa(Scheme::ECDSA_NISTP256_SHA256, pair) => {
+                public_key_to_spki(&alg_id::ECDSA_P256, pair.public_key())
+            }
+            Signing::Ecdsa(_, pair) => public_key_to_spki(&alg_id::ECDSA_P384, pair.public_key()),
+            Signing::Ed25519(pair) => public_key_to_spki(&alg_id::ED25519, pair.public_key()),
+        })
     }
 
     fn algorithm(&self) -> SignatureAlgorithm {

@@ -5,10 +5,12 @@ use std::io::{Read, Write};
 use std::process::Command;
 use std::sync::Arc;
 
+use rustls::InconsistentKeys::KeyMismatch;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::CertifiedKey;
 use rustls::{
     ClientConfig, ClientConnection, Connection, Error, RootCertStore, ServerConfig,
     ServerConnection,
@@ -84,6 +86,12 @@ fn every_suite_group_and_key_interoperates_and_detects_damage() {
             .key_provider
             .load_private_key(PrivateKeyDer::from_pem_slice(&pem).unwrap())
             .unwrap();
+        let keys_match = |pem: &[u8]| {
+            let chain = vec![CertificateDer::from_pem_slice(pem).unwrap()];
+            CertifiedKey::new(chain, Arc::clone(&key)).keys_match()
+        };
+        assert_eq!(keys_match(&pem), Ok(()), "{generate}");
+        assert_eq!(keys_match(&identity(generate)), Err(KeyMismatch.into()), "{generate}");
         for &suite in
             all.cipher_suites.iter().filter(|it| it.usable_for_signature_algorithm(key.algorithm()))
         {
