@@ -8,18 +8,16 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster::cli::complain;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp};
-use rustix::process::{WaitOptions, wait};
 
 use crate::program::signals::Caught;
-use crate::program::watchdog::{JOB_VARIABLE, LocalLease, Orders, Watchdog};
+use crate::program::watchdog::{JOB_VARIABLE, LocalLease, Orders, Watchdog, job_id};
 use crate::program::{command, tree};
 
 /// A running job. If it is dropped before the job has ended, the watchdog kills the job.
@@ -46,6 +44,8 @@ enum Sent {
 
 impl Job {
     /// Starts `command` with `variables` in its environment. See [`poll`](Self::poll) for `kill_at`.
+    ///
+    /// The job must be started and polled on the main thread.
     pub(crate) fn start(
         command: &[OsString],
         variables: &[(&str, &str)],
@@ -56,16 +56,15 @@ impl Job {
         if let Err(error) = tree::adopt_orphans() {
             complain!("dlock: processes that outlive their parent may outlive the lock: {error}");
         }
-        let inherited = tree::children(Pid::this());
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let id = format!("{}-{}", Pid::this(), now.as_nanos());
+        let inherited = tree::main_children(Pid::this());
+        let id = job_id();
         let variables = [variables, &[(JOB_VARIABLE, &id)]].concat();
         let (command, start_signal) =
             command::start(command, &variables).context("cannot start the command")?;
         // The waiting process loads meanwhile.
         let mut watchdog =
             Watchdog::start(&id, lease).context("cannot start a watchdog for the command")?;
-        watchdog.order(Orders { roots: vec![command], until: kill_at });
+        watchdog.order(Orders { roots: vec![command], spared: inherited.clone(), until: kill_at });
         start_signal.give();
         Ok(Self {
             command,
@@ -93,7 +92,7 @@ impl Job {
             self.stopping_since.get_or_insert_with(Instant::now);
         }
         self.escalate(&roots);
-        self.watchdog.order(Orders { roots, until: kill_at });
+        self.watchdog.order(Orders { roots, spared: self.inherited.clone(), until: kill_at });
         Ok(None)
     }
 
@@ -156,7 +155,7 @@ impl Job {
 
     /// Returns the processes of the job that are children of `dlock`.
     fn roots(&self) -> Vec<Pid> {
-        let mut roots = tree::children(Pid::this());
+        let mut roots = tree::main_children(Pid::this());
         roots.retain(|id| !self.inherited.contains(id) && Some(*id) != self.watchdog.id());
         if self.status.is_none() && !roots.contains(&self.command) {
             roots.push(self.command);
@@ -167,15 +166,14 @@ impl Job {
     /// Reaps every child that has exited, whether or not it belongs to the job: PID 1 inherits all orphans.
     pub(crate) fn reap(&mut self) -> io::Result<()> {
         loop {
-            // Use `rustix`, because `nix` loses the status of a child that was killed by a real-time signal.
-            let (id, status) = match wait(WaitOptions::NOHANG) {
-                Ok(Some((id, status))) => (Pid::from_raw(id.as_raw_nonzero().get()), status),
+            let (id, status) = match tree::reap() {
+                Ok(Some(exited)) => exited,
                 Ok(None) => return Ok(()),
                 Err(rustix::io::Errno::CHILD) if self.status.is_some() => return Ok(()),
                 Err(error) => return Err(error.into()),
             };
             if id == self.command && self.status.is_none() {
-                self.status = Some(ExitStatus::from_raw(status.as_raw()));
+                self.status = Some(status);
             }
             self.inherited.retain(|&inherited| inherited != id);
             self.watchdog.reaped(id);

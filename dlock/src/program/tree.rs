@@ -6,12 +6,15 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::process::ExitStatus;
 
 use cluster::cli::complain;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use rustix::process::{WaitOptions, wait};
 
 /// Makes this process a subreaper, so that orphaned descendants become its children and cannot leave its tree.
 #[cfg(target_os = "linux")]
@@ -25,17 +28,38 @@ pub(crate) fn adopt_orphans() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns the children of `parent`, including those that have exited and were not reaped.
-pub(crate) fn children(parent: Pid) -> Vec<Pid> {
+/// Reaps a child that has exited, if there is one. On Linux, this leaves the children of other threads to those threads.
+pub(crate) fn reap() -> rustix::io::Result<Option<(Pid, ExitStatus)>> {
+    let options = WaitOptions::NOHANG;
+    #[cfg(target_os = "linux")]
+    let options = options
+        | WaitOptions::from_bits_retain(
+            nix::sys::wait::WaitPidFlag::__WNOTHREAD.bits().cast_unsigned(),
+        );
+    // Use `rustix`, because `nix` loses the status of a child that was killed by a real-time signal.
+    Ok(wait(options)?.map(|(id, status)| {
+        (Pid::from_raw(id.as_raw_nonzero().get()), ExitStatus::from_raw(status.as_raw()))
+    }))
+}
+
+/// Returns the children of the main thread of `parent`, which also adopts the orphans. The other threads of `dlock` start
+/// credential plugins.
+pub(crate) fn main_children(parent: Pid) -> Vec<Pid> {
+    children_of_threads(parent, |thread| thread == parent)
+}
+
+/// Returns the children of the selected threads of `parent`, including those that have exited and were not reaped.
+fn children_of_threads(parent: Pid, is_selected: impl Fn(Pid) -> bool) -> Vec<Pid> {
     if !has_proc() {
         return Vec::new();
     }
-    // The kernel may be built without the `children` files.
+    // The kernel may be built without the `children` files. Every thread then counts as selected.
     if !Path::new("/proc/thread-self/children").exists() {
-        return processes().filter(|&id| parent_of(id) == Some(parent)).collect();
+        return ids_in("/proc").filter(|&id| parent_of(id) == Some(parent)).collect();
     }
-    let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
-    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
+    let tasks = format!("/proc/{parent}/task");
+    let threads = ids_in(&tasks).filter(|&thread| is_selected(thread));
+    let lists = threads.filter_map(|it| fs::read_to_string(format!("{tasks}/{it}/children")).ok());
     lists.flat_map(|list| list.split_whitespace().filter_map(parse).collect::<Vec<_>>()).collect()
 }
 
@@ -48,7 +72,7 @@ pub(crate) fn with_variable(variable: &str) -> Vec<Pid> {
         let environment = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
         environment.split(|&byte| byte == 0).any(|entry| entry == variable.as_bytes())
     };
-    processes().filter(has_it).collect()
+    ids_in("/proc").filter(has_it).collect()
 }
 
 /// Returns `roots` and all their descendants, parents first.
@@ -106,7 +130,7 @@ fn walk(roots: &[Pid], visit: impl Fn(Pid)) -> Vec<Pid> {
     let mut visited = 0;
     while let Some(&id) = tree.get(visited) {
         visit(id);
-        tree.extend(children(id).into_iter().filter(|&id| seen.insert(id)));
+        tree.extend(children_of_threads(id, |_| true).into_iter().filter(|&id| seen.insert(id)));
         visited += 1;
     }
     tree
@@ -118,8 +142,8 @@ pub(crate) fn has_proc() -> bool {
     fs::read_link("/proc/self").is_ok_and(|link| link.to_str().and_then(parse) == Some(Pid::this()))
 }
 
-fn processes() -> impl Iterator<Item = Pid> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+fn ids_in(directory: &str) -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| parse(entry.file_name().to_str()?))
 }
 
@@ -131,4 +155,25 @@ fn status_of(id: Pid, field: &str) -> Option<String> {
     let status = fs::read(format!("/proc/{id}/status")).ok()?;
     let status = String::from_utf8_lossy(&status);
     Some(status.lines().find_map(|line| line.strip_prefix(field))?.trim().to_owned())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn child_of_another_thread_is_left_to_that_thread() {
+        let starter = std::thread::spawn(|| {
+            let mut child = Command::new("true").spawn().unwrap();
+            let id = Pid::from_raw(child.id().cast_signed());
+            testkit::eventually("it runs", || (!is_running(id)).then_some(()));
+            assert!(!main_children(Pid::this()).contains(&id));
+            let reaped = std::thread::spawn(reap).join().unwrap();
+            assert_eq!(reaped, Err(rustix::io::Errno::CHILD));
+            child.wait().unwrap()
+        });
+        assert!(starter.join().unwrap().success());
+    }
 }

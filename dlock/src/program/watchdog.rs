@@ -7,7 +7,8 @@
 //!    ▼
 //!  watchdog ── kills the job when the pipe closes or the lease runs out
 //! ```
-//! A process that was orphaned after the last message is found by [`JOB_VARIABLE`] in its environment.
+//! A process that was orphaned after the last message is found by [`JOB_VARIABLE`] in its environment, or among the
+//! children of a stopped `dlock`.
 //!
 //! The watchdog writes to its standard output before it kills. `dlock` cannot infer the kill from the lease, because a
 //! renewal can succeed after the watchdog's deadline.
@@ -19,7 +20,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use cluster::cli::complain;
 use dlock::client::Error;
@@ -70,27 +71,31 @@ impl LocalLease {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Orders {
     pub(crate) roots: Vec<Pid>,
+    /// The children of `dlock` that do not belong to the job.
+    pub(crate) spared: Vec<Pid>,
     /// If `None`, the processes are killed only when `dlock` dies.
     pub(crate) until: Option<Instant>,
 }
 
 impl Orders {
-    /// Encodes the orders as a line: the deadline (or `-`), followed by the process ids.
+    /// Encodes the orders as a line: the deadline (or `-`), the roots and the spared processes, separated by `;`.
     ///
     /// The deadline is in milliseconds of [`uptime`], because the watchdog may read the line late.
     fn line(&self) -> String {
         let until =
             self.until.map(|until| uptime() + until.saturating_duration_since(Instant::now()));
         let until = until.map_or_else(|| "-".to_owned(), |until| until.as_millis().to_string());
-        self.roots.iter().fold(until, |line, id| format!("{line} {id}")) + "\n"
+        let words = |ids: &[Pid]| Vec::from_iter(ids.iter().map(Pid::to_string)).join(" ");
+        format!("{until};{};{}\n", words(&self.roots), words(&self.spared))
     }
 
     fn parse(line: &str) -> Option<Self> {
-        let mut words = line.split(' ');
-        let until = words.next()?.parse().ok().map(Duration::from_millis);
-        let roots = words.map(tree::parse).collect::<Option<_>>()?;
+        let mut fields = line.split(';');
+        let until = fields.next()?.parse().ok().map(Duration::from_millis);
+        let mut ids = || fields.next()?.split_whitespace().map(tree::parse).collect::<Option<_>>();
         Some(Self {
-            roots,
+            roots: ids()?,
+            spared: ids()?,
             until: until.map(|until| Instant::now() + until.saturating_sub(uptime())),
         })
     }
@@ -215,19 +220,24 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
     // Block all signals. A service manager signals every process of a service, but the watchdog must outlive
     // `dlock`.
     SigSet::all().thread_block()?;
-    let Some((roots, has_died)) = wait() else { return Ok(()) };
+    let Some((orders, has_died)) = wait() else { return Ok(()) };
     // The write fails if `dlock` has died.
     let _ = writeln!(io::stdout());
-    let mut killed = BTreeSet::from_iter(tree::kill_all(&roots));
-    if let Some(variable) = job.map(|job| format!("{JOB_VARIABLE}={job}")) {
-        loop {
-            let mut left = tree::with_variable(&variable);
-            left.retain(|id| !killed.contains(id));
-            if left.is_empty() {
-                break;
-            }
-            killed.extend(tree::kill_all(&left));
+    let mut killed = BTreeSet::from_iter(tree::kill_all(&orders.roots));
+    let variable = job.map(|job| format!("{JOB_VARIABLE}={job}"));
+    loop {
+        let mut left = variable.as_deref().map(tree::with_variable).unwrap_or_default();
+        left.extend(
+            job.map(siblings)
+                .unwrap_or_default()
+                .into_iter()
+                .filter(|id| !orders.spared.contains(id)),
+        );
+        left.retain(|id| !killed.contains(id));
+        if left.is_empty() {
+            break;
         }
+        killed.extend(tree::kill_all(&left));
     }
     // If `dlock` was only stopped, it reports the lost lock itself when it resumes.
     if tree::report_unkillable(killed.clone()) || !has_died {
@@ -241,11 +251,25 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
     }
 }
 
-/// Reads orders until the job must be killed. Returns its root processes, and whether `dlock` has died. Returns `None` if
+/// Returns the other children of the `dlock` that runs `job`. If it has died, the new parent's children are strangers.
+fn siblings(job: &str) -> Vec<Pid> {
+    let Some(dlock) = job.split('-').next().and_then(tree::parse) else { return Vec::new() };
+    let mut children = tree::main_children(dlock);
+    children.retain(|&id| id != Pid::this() && Pid::parent() == dlock);
+    children
+}
+
+/// Returns a new id for a job of this process.
+pub(crate) fn job_id() -> String {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    format!("{}-{}", Pid::this(), now.as_nanos())
+}
+
+/// Reads orders until the job must be killed. Returns the last orders, and whether `dlock` has died. Returns `None` if
 /// `dlock` exited before starting a job.
 ///
 /// This uses no second thread, because the watchdog must also work at the limit on threads.
-fn wait() -> Option<(Vec<Pid>, bool)> {
+fn wait() -> Option<(Orders, bool)> {
     let (input, mut unparsed, mut last) = (io::stdin(), Vec::new(), None::<Orders>);
     loop {
         let until = last.as_ref().and_then(|it| it.until);
@@ -253,13 +277,13 @@ fn wait() -> Option<(Vec<Pid>, bool)> {
             until.and_then(|it| it.saturating_duration_since(Instant::now()).try_into().ok());
         let mut room = [0; 4096];
         let count = match poll(&mut [PollFd::new(&input, PollFlags::IN)], left.as_ref()) {
-            Ok(0) => return last.map(|it| (it.roots, false)),
+            Ok(0) => return last.map(|it| (it, false)),
             polled => polled.and_then(|_| rustix::io::read(&input, &mut room)),
         };
         match count {
             Ok(count @ 1..) => unparsed.extend_from_slice(&room[..count]),
             Err(rustix::io::Errno::INTR) => {}
-            Ok(0) | Err(_) => return last.map(|it| (it.roots, true)),
+            Ok(0) | Err(_) => return last.map(|it| (it, true)),
         }
         while let Some(end) = unparsed.iter().position(|&it| it == b'\n') {
             last = Orders::parse(&String::from_utf8_lossy(&unparsed[..end])).or(last);

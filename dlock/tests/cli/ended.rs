@@ -92,7 +92,7 @@ fn command_killed_by_the_watchdog_exits_with_76_although_the_lease_is_valid() {
     let [command, watchdog] = family.children().try_into().expect("dlock has two children");
     let status = eventually("dlock is still running", || {
         // A renewal can replace the deadline, and the write fails once the watchdog has exited.
-        let _ = std::fs::write(format!("/proc/{watchdog}/fd/0"), format!("0 {command}\n"));
+        let _ = std::fs::write(format!("/proc/{watchdog}/fd/0"), format!("0;{command};\n"));
         family.locker.child().try_wait().expect("dlock is a child")
     });
     assert_eq!(status.code(), Some(76));

@@ -129,6 +129,25 @@ fn child_in_another_session_is_killed_when_dlock_dies_or_stops() {
     }
 }
 
+/// The inherited `cat` is a child of `dlock` too, but it is not part of the job.
+#[test]
+fn orphan_without_the_variable_is_killed_while_dlock_is_stopped() {
+    let (dev, directory) = (Dev::start(DLOCK), tempfile::tempdir().expect("a directory"));
+    fs::write(directory.path().join("step.sh"), STEP).expect("written");
+    let script = "kill -s STOP $PPID; (env -i sh step.sh &); sleep 60";
+    let options = ["--ttl", "3s", "--end-when-lost", "sky", "--", "sh", "-c", script];
+    let locker = dev.command("lock", &options);
+    let mut command = Command::new("sh");
+    command.args(["-c", "exec 3<&0; (cat <&3; : > spared) & exec \"$@\"", "sh"]);
+    command.arg(locker.get_program()).args(locker.get_args());
+    let locker = Process::start(command.current_dir(&directory).stdin(Stdio::piped()));
+    let mut job = Job { dev: &dev, locker, directory };
+    job.wait_for("step");
+    job.check_next_runs_alone();
+    drop(job.locker.child().stdin.take());
+    job.wait_for("spared");
+}
+
 /// Returns the exit code of `dlock lock` running `script`, when `dlock` is started through `launcher`.
 fn code_through(launcher: &[&str], dev: &Dev, script: &str) -> Option<i32> {
     let locker = dev.command("lock", &["--grace", "10m", "sky", "--", "sh", "-c", script]);
