@@ -10,7 +10,7 @@ use super::message::{Body, SUPPORTS_STAMPS};
 use super::runner::Runner;
 use super::stamped::Stamp;
 use super::worker::Job;
-use crate::{DiskId, LogIndex, Raft, Service, StateMachine};
+use crate::{DiskId, Kind, LogIndex, Raft, Service, StateMachine};
 
 /// The interval between two announcements of the current digest, in maximum election timeouts.
 const ANNOUNCE_EVERY: u32 = 4;
@@ -155,6 +155,11 @@ impl Comparison {
 }
 
 fn broadcast<S: StateMachine>(body: &Body, core: &Raft<S>, out: &mut Out<S>) {
-    let is_peer = |&node: &NodeId| node != core.id && core.configuration().contains(node);
+    // A witness has no state to audit. It may also run 7e28fff, which cannot decode an audit.
+    let is_exempt = |node| {
+        matches!(body, Body::Audit { .. }) && core.configuration().kind(node) == Kind::Witness
+    };
+    let is_peer =
+        |&node: &NodeId| node != core.id && core.configuration().contains(node) && !is_exempt(node);
     core.members.iter().filter(is_peer).for_each(|peer| out.send_now(peer, body.clone().wrap()));
 }

@@ -30,6 +30,8 @@ pub trait SqliteMachine: Send + 'static {
     /// Each node calls this method many times, at different points in the log. It must therefore not change rows, alter
     /// tables, or create a table that a command drops. Use commands for that.
     ///
+    /// The node replaces any authorizer or progress handler with its own.
+    ///
     /// # Errors
     /// An error stops the node.
     fn setup(&self, db: &Connection) -> rusqlite::Result<()>;

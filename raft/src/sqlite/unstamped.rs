@@ -52,14 +52,24 @@ impl Unstamped {
 
     /// Opens the transaction, and repeats the commands that a rollback has undone.
     pub(super) fn begin(&self, machine: &impl SqliteMachine) -> Result<(), MachineError> {
-        if self.connection.db.is_autocommit() {
-            own!(self.connection.db, "BEGIN IMMEDIATE")?.raw_execute()?;
-            for (index, command) in &self.pending {
-                let command = cluster::encoding::read_prefix(command)?.0;
-                let _known = self.execute(machine, *index, &command)?;
-                if self.connection.db.is_autocommit() {
-                    return Err(format!("the command {index} fails when it is repeated").into());
-                }
+        let db = &self.connection.db;
+        if !db.is_autocommit() {
+            return Ok(());
+        }
+        own!(db, "BEGIN IMMEDIATE")?.raw_execute()?;
+        // An open transaction must contain all pending commands, because the next call does not repeat them.
+        guarded(|| self.repeat(machine)).or_else(|error| {
+            roll_back(db)?;
+            Err(error)
+        })
+    }
+
+    fn repeat(&self, machine: &impl SqliteMachine) -> Result<(), MachineError> {
+        for (index, command) in &self.pending {
+            let command = cluster::encoding::read_prefix(command)?.0;
+            let _known = self.execute(machine, *index, &command)?;
+            if self.connection.db.is_autocommit() {
+                return Err(format!("the command {index} fails when it is repeated").into());
             }
         }
         Ok(())

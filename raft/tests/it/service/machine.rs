@@ -1,11 +1,11 @@
 //! A machine whose commands and queries are SQL text.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
 use raft::LogIndex;
 use raft::sqlite::SqliteMachine;
-use raft::sqlite::rusqlite::{Connection, Result};
+use raft::sqlite::rusqlite::{Connection, Error, Result, ffi};
 
 pub(super) const INSERT: &str = "INSERT INTO t (v) VALUES (zeroblob(3000))";
 pub(super) const COUNT: &str = "SELECT count(*) FROM t";
@@ -19,6 +19,8 @@ pub(super) struct Sql {
     /// Commands wait while this is locked for writing.
     pub(super) gate: Arc<RwLock<()>>,
     pub(super) is_full: bool,
+    /// Whether the next command fails with a local error that leaves the transaction open.
+    pub(super) fails_once: Arc<AtomicBool>,
     /// The number of times that the query [`GATED`] has started.
     pub(super) gated_runs: Arc<AtomicUsize>,
 }
@@ -39,6 +41,9 @@ impl SqliteMachine for Sql {
 
     fn apply(&self, db: &Connection, _: LogIndex, command: &String) -> Result<i64> {
         let _open = self.gate.read();
+        if self.fails_once.swap(false, Ordering::Relaxed) {
+            return Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CANTOPEN), None));
+        }
         db.execute_batch(command)?;
         if self.is_full && command == NEEDS_SPACE {
             db.execute_batch("INSERT INTO t (v) VALUES (zeroblob(1000000))")?;

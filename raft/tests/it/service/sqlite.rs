@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Read;
+use std::sync::atomic::Ordering;
 
 use raft::durable::{AppliedState, MachineError};
 use raft::sqlite::{Rejected, Sqlite};
@@ -61,6 +62,18 @@ fn command_cannot_end_the_shared_transaction() {
         assert!(apply(&mut machine, sql).unwrap().is_err(), "{sql}");
         assert_eq!(number(&mut machine, COUNT), 2, "{sql}");
     }
+}
+
+#[test]
+fn failed_repetition_of_undone_commands_loses_none_of_them() {
+    let (directory, sql) = (tempdir().unwrap(), Sql::default());
+    let mut machine = Sqlite::open(directory.path().join("a"), sql.clone()).unwrap();
+    assert_eq!(apply(&mut machine, INSERT).unwrap(), Ok(1));
+    assert!(apply(&mut machine, "ROLLBACK").unwrap().is_err());
+    sql.fails_once.store(true, Ordering::Relaxed);
+    assert!(machine.query(&COUNT.into()).is_err());
+    machine.commit(&at(1)).unwrap();
+    assert_eq!(number(&mut machine, COUNT), 1);
 }
 
 #[test]
