@@ -188,6 +188,7 @@ impl Node for Replica {
         conflict
             .or_else(|| self.parts.rebuilder.rebuild_obstacle(&self.common))
             .or_else(|| self.common.is_excluded().then(|| EXCLUDED.to_owned()))
+            .or_else(|| self.common.describe_misplacement())
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {

@@ -158,6 +158,11 @@ impl LayoutManager {
         env.layouts.newest() == 1 || self.told.get(&node).is_some_and(is_current)
     }
 
+    /// Returns `true` if `node` has reported its layouts since this node booted.
+    pub(super) fn has_told(&self, node: NodeId) -> bool {
+        self.told.contains_key(&node)
+    }
+
     /// Returns `true` if `node` is known to have reached this node's stage.
     pub(super) fn has_reached_stage(&self, env: &Common, node: NodeId) -> bool {
         let has_told = self.told.get(&node).is_some_and(|told| told.stage >= env.layouts.stage());

@@ -4,8 +4,9 @@
 //! bootstrap separate stores, and an earlier release did not compare layouts at all. Quorums of different layouts need
 //! not intersect, so a node ignores a peer that has a different layout under the same number.
 //!
-//! Nodes do not exchange their first layout in normal operation. A node starts the comparison when it receives a
-//! request for a key that it does not own.
+//! The nodes of the first layout do not exchange it in normal operation. A node starts the comparison when it receives a
+//! request for a key that it does not own. It also asks each spare once per boot, because a node that owns every key
+//! receives no such request.
 
 use cluster::NodeId;
 
@@ -39,7 +40,14 @@ impl LayoutManager {
     /// Requests the layouts of the peers that conflict or may conflict. Called once per probe interval.
     pub(super) fn compare_layouts(&mut self, env: &mut Env) {
         let is_suspected = std::mem::take(&mut env.suspects_conflict);
-        let is_asked = |&node: &NodeId| is_suspected || self.conflicts_with(node);
+        // In later layouts, `poll_peers` asks all peers.
+        let is_first = env.is_recorded && env.layouts.newest() == 1;
+        let is_new_spare = |node| {
+            !env.layouts.current.contains(node) && !self.has_told(node) && env.peers.is_live(node)
+        };
+        let is_asked = |&node: &NodeId| {
+            is_suspected || self.conflicts_with(node) || is_first && is_new_spare(node)
+        };
         for node in env.members.others(env.id).filter(is_asked).collect::<Vec<_>>() {
             self.send_layouts(env, node, true);
         }
@@ -49,13 +57,27 @@ impl LayoutManager {
     pub(crate) fn layout_conflict(&self, env: &Common) -> Option<String> {
         let (&node, theirs) = self.conflicts.first_key_value()?;
         Some(format!(
-            "{}: empty the data directory of the misconfigured node",
+            "{}: empty the data directory of the misconfigured node; if it has served writes, back it up first",
             env.describe_conflict(node, theirs)
         ))
     }
 }
 
 impl Common {
+    /// Describes the problem if this node's configuration and the newest layout have it in different datacentres.
+    pub(crate) fn describe_misplacement(&self) -> Option<String> {
+        let (id, newest) = (self.id, self.layouts.next.as_ref().unwrap_or(&self.layouts.current));
+        let [own, stored] = [self.config.datacentres(), &newest.datacentres]
+            .map(|all| all.iter().find(|it| it.zone_of(id).is_some()));
+        let (own, stored) = (own?.name(), stored?.name());
+        (own != stored).then(|| {
+            format!(
+                "{id} counts local quorums in {own}, but holds data in {stored}: correct the options, or apply them \
+                 with `layout`"
+            )
+        })
+    }
+
     /// Describes the layouts of this node and of `node` for an error message.
     pub(crate) fn describe_conflict(&self, node: NodeId, theirs: &Layout) -> String {
         let describe = |layout: &Layout| {

@@ -124,7 +124,7 @@ impl LocalReplica {
                      empty directory and restore a backup"
                 ));
             }
-            Err(Mismatch::LogLost(problem)) if !records.is_empty() || env.members.count() == 1 => {
+            Err(Mismatch::LogLost(problem)) if !records.is_empty() || !env.has_other_replicas() => {
                 return Err(format!(
                     "{problem}; put the current log back, or start the node on an empty directory"
                 ));

@@ -248,10 +248,13 @@ fn node_changes_its_datacentre_only_if_the_guarantee_needs_no_local_quorum() {
         rig.config = rig.config.clone().with_datacentres(swapped);
         rig.power_cycle();
         rig.run(NOTICED, all);
+        let warns = |rig: &Rig| [1, 4].map(|it| cluster::Node::problem(rig.node(n(it))).is_some());
+        assert_eq!(warns(&rig), [false, true]);
         let change = rig.request(n(1), Request::layout(Some(Vec::from_iter((1..=6).map(n)))));
         rig.run(2 * NOTICED, all);
         let status: quorum::LayoutStatus = crate::replies::decoded(&rig.reply(change));
         let names_cause = status.refused.is_some_and(|it| it.contains("another datacentre"));
         assert_eq!((names_cause, status.number), (is_refused, 2 - u64::from(is_refused)));
+        assert_eq!(warns(&rig), [false, is_refused]);
     }
 }

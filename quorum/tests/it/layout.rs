@@ -409,6 +409,18 @@ fn nodes_with_conflicting_initial_layouts_ignore_each_other_until_wiped() {
 }
 
 #[test]
+fn sole_holder_notices_that_its_spares_have_founded_their_own_store() {
+    let config = || Config::default().with_quorums(1, 1, 1);
+    let mut rig = Rig::new(config(), 3);
+    rig.replace_disk(n(1), Rig::new(config(), 1).disk(n(1)).to_vec());
+    rig.run(A_WHILE, all);
+    for node in rig.nodes() {
+        let problem = node.problem().expect("a conflict");
+        assert!(problem.contains("n1 has n1 in all"), "{problem}");
+    }
+}
+
+#[test]
 fn a_node_reports_the_share_of_keys_that_have_a_quorum() {
     let mut rig = filled(5);
     let percents = [5, 4, 3, 2].map(|down| {

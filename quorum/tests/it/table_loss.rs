@@ -151,7 +151,7 @@ fn node_that_lost_its_database_coordinates_writes_within_the_operation_limit() {
 }
 
 #[test]
-fn sole_replica_with_a_rolled_back_database_refuses_to_boot_and_leaves_it_unchanged() {
+fn sole_replica_with_an_old_database_or_no_log_refuses_to_boot_and_keeps_the_database() {
     let tables = Fragile::seeded(3);
     let config = Config::default().with_quorums(1, 1, 1);
     let config = small(config, &tables);
@@ -162,6 +162,8 @@ fn sole_replica_with_a_rolled_back_database_refuses_to_boot_and_leaves_it_unchan
     tables.put_back(n(1), old.clone());
     let refusal = boot(&config, 3, rig.disk(n(1))).expect_err("a stale table").to_string();
     assert!(refusal.contains("has lost writes; no other node has a copy"), "{refusal}");
+    let refusal = boot(&config, 3, &[]).expect_err("a missing log").to_string();
+    assert!(refusal.contains("put the current log back"), "{refusal}");
     assert_eq!(tables.copy(n(1)), old);
 }
 
