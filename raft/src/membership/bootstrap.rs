@@ -138,7 +138,8 @@ impl<S: StateMachine> Raft<S> {
             && self.log.last_index() == LogIndex::ZERO
             && self.log.last().term.generation() != self.term.generation();
         waits.then(|| {
-            "waits for the restored data: start the node that was restored from the backup file"
+            "waits for the restored data: start the node that was restored from the backup file; if it serves, \
+             use `members add` for this node"
                 .into()
         })
     }

@@ -90,6 +90,11 @@ impl Exit {
     }
 }
 
+/// The warning of `status` if a replicated log has no leader, and a voter has lost its disk.
+#[doc(hidden)]
+pub const LOST_DISKS: &str = "warning: a replaced disk has no vote: start the other voters or, if those with their disks \
+    are no majority, see \"A lost majority\" in the manual";
+
 /// The reason why `status` considers a cluster unhealthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unhealthy {

@@ -62,6 +62,7 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (has_log, ("a recovery beside running nodes is handled wrongly", recoveries::check_rivals)),
         (has_log, ("a recovery on a wrong node is accepted", recoveries::check_survivors)),
         (has_log, ("an old copy cannot be recovered", recoveries::check_old_copy)),
+        (has_log, ("a replaced majority gets no remedy", recoveries::check_replaced_majority)),
         (has_log, ("a lost node evicts a survivor", recoveries::check_forgotten)),
         (has_log, ("the id of a lost node cannot be used again", recoveries::check_reused_id)),
         (has_log, ("a mistyped voter cannot be removed", restores::check_unlisted_voter)),

@@ -223,7 +223,7 @@ fn refusal(directory: &Path, previous: &Stored, voters: &Members) -> DataDirErro
     };
     let expected = format!(
         "these ids among the nodes, because {:?} could elect a second leader: correct the options of this node, \
-         and change the voters with `members`, or by one id after each election. \
+         stop and empty any new node that has this list, and change the voters with `members`, or by one id after each election. \
          To accept repeated epochs instead, stop all nodes, and delete {}{}",
         voters.as_slice(),
         directory.join(FILE).display(),

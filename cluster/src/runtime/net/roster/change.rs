@@ -43,7 +43,10 @@ impl RosterChange {
         let mut next = roster.clone();
         match (self, roster.address(id)) {
             (Self::Add(_, address), Some(known)) if address != known => {
-                return Err(format!("{id} is already at {known}: move it, or choose another id"));
+                return Err(format!(
+                    "{id} is already at {known}, not at {address}: correct that address in the options or \
+                     `COORD_NODES`, move the node, or choose another id"
+                ));
             }
             (Self::Move(..), None) => return Err(unknown()),
             (Self::Add(_, address) | Self::Move(_, address), _) => {

@@ -206,3 +206,15 @@ pub(super) fn check_reused_id(tester: &mut Tester) -> Outcome {
     same("the refusal", site.host(host, |it| it.refusal.clone()), None)?;
     same("the new node's peers", site.metric(host, "cluster_net_peers"), Some(1))
 }
+
+/// Replaces a lost majority as if it were a single machine. `status` must name the procedure that applies instead.
+pub(super) fn check_replaced_majority(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(3)?);
+    let lost = &members[..members.len().div_ceil(2)];
+    tester.stop_all(lost);
+    for &(id, host) in lost {
+        site.empty(host);
+        crate::acceptance::disks::rejoin(&site, id, host);
+    }
+    tester.eventually(|| tester.expect("status", 1, &["A lost majority"])).map(drop)
+}
