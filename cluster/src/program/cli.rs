@@ -33,7 +33,7 @@ mod values;
 pub use arguments::arguments;
 pub use backup::BackupTarget;
 pub use dev::{Dev, Trial};
-pub use exit::{EXIT_CODES, Exit, LOST_DISKS, Unhealthy};
+pub use exit::{EXIT_CODES, Exit, Unhealthy};
 pub use failure::Failure;
 pub use logging::Logging;
 pub use manual::Manual;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use anyhow::Context;
 use cluster::call::Caller;
 use cluster::cli::{
-    ClusterArgs, Exit, LOST_DISKS, MembersArgs, NewMember, Unhealthy, complain, node, print, say,
-    table,
+    ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, complain, node, print, say, table,
 };
-use cluster::{DISK_REPLACED, NodeId, Port};
+use cluster::{NodeId, Port};
 use dlock::protocol::{Error, Request};
 use dlock::reentrant::LockNode;
 
@@ -28,7 +27,7 @@ impl Status {
         let anything = Request::IsLocked { resource: "status".into() };
         let ask = |(id, at)| (id, at, caller.call(id, anything.clone(), self.cluster.timeout));
         let asked: Vec<_> = remote.nodes(self.cluster.timeout).into_iter().map(ask).collect();
-        let (mut health, mut rows, mut has_replaced) = (Vec::new(), Vec::new(), false);
+        let (mut health, mut rows) = (Vec::new(), Vec::new());
         for (id, at, call) in asked {
             let answer = call.wait();
             let answers = answer.is_ok();
@@ -46,16 +45,12 @@ impl Status {
                     "warning: a member has no address, see the log of {id}: use `members add` or `members forget`"
                 );
             }
-            has_replaced |= gauges.iter().flatten().any(|it| it.0 == DISK_REPLACED && it.1 == 1);
             let counts = gauges.into_iter().flatten().find(|(name, _)| name == LockNode::COUNTS);
             let counts = counts.map_or("", |(_, counts)| if counts == 1 { "yes" } else { "no" });
             rows.push([id.to_string(), at.to_string(), said, counts.to_owned()]);
         }
         print(table(["node", "address", "says", "counts"], &rows))?;
-        if has_replaced && !health.contains(&Ok(true)) {
-            complain!("{LOST_DISKS}");
-        }
-        Unhealthy::check(&health).context("no node leads")
+        Unhealthy::check(&health).inspect_err(|it| it.suggest_recovery()).context("no node leads")
     }
 }
 

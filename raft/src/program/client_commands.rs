@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use cluster::cli::{
-    ClusterArgs, Exit, LOST_DISKS, Named, NewMember, Unhealthy, node, print, say, table,
-};
+use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
 use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
 use raft::protocol::{Kind, Raft};
-use raft::{Call, CallError, Change, Client, Configuration, MemberStatus, WitnessRefusal};
+use raft::{Call, CallError, Change, Client, Configuration, WitnessRefusal};
 
 use crate::program::map::Map;
 
@@ -86,13 +84,7 @@ impl Status {
                 "warning: the member {node} has no address: use `members add` or `members forget`"
             );
         }
-        let mut statuses = replies.iter().filter_map(|it| it.2.as_ref().ok());
-        if !health.contains(&Ok(true))
-            && statuses.any(|it| it.recognition == MemberStatus::Replaced)
-        {
-            cluster::cli::complain!("{LOST_DISKS}");
-        }
-        Unhealthy::check(&health).context("no node leads")
+        Unhealthy::check(&health).inspect_err(|it| it.suggest_recovery()).context("no node leads")
     }
 }
 

@@ -90,11 +90,6 @@ impl Exit {
     }
 }
 
-/// The warning of `status` if a replicated log has no leader, and a voter has lost its disk.
-#[doc(hidden)]
-pub const LOST_DISKS: &str = "warning: a replaced disk has no vote: start the other voters or, if those with their disks \
-    are no majority, see \"A lost majority\" in the manual";
-
 /// The reason why `status` considers a cluster unhealthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unhealthy {
@@ -124,6 +119,17 @@ impl Unhealthy {
         }
         let all_refuse = nodes.iter().all(|node| *node == Err(Exit::Refused));
         Err(if all_refuse { Self::Refused } else { Self::Silent })
+    }
+
+    /// Prints the remedies for a replicated log whose nodes respond, but have no leader.
+    #[doc(hidden)]
+    pub fn suggest_recovery(self) {
+        if self == Self::Leaderless {
+            crate::cli::complain!(
+                "a leader needs a majority of the voters with their disks: start them or, if they are lost for good, \
+                 see \"A lost majority\" in the manual"
+            );
+        }
     }
 }
 
