@@ -145,6 +145,10 @@ impl Node for Replica {
         config.entry_bytes_max().saturating_add(ENTRY_HEAD)
     }
 
+    fn holds_only_copies(config: &Config) -> bool {
+        config.replication() == 1
+    }
+
     fn settings(config: &Config, _members: &Members) -> Settings {
         config.settings()
     }

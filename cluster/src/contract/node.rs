@@ -154,6 +154,13 @@ pub trait Node: Sized + Send + 'static {
         None
     }
 
+    /// Returns `true` if no peer has a copy of a node's data. The default is `false`.
+    ///
+    /// A server then refuses a directory that has lost its journal, instead of booting the node without records.
+    fn holds_only_copies(_config: &Self::Config) -> bool {
+        false
+    }
+
     /// Creates the node from the records on its disk, either at the first start or after a crash.
     ///
     /// # Errors

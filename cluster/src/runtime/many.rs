@@ -294,6 +294,10 @@ impl<N: Node> Node for Many<N> {
         common(config.groups.values().map(N::founders)).flatten()
     }
 
+    fn holds_only_copies(config: &Self::Config) -> bool {
+        config.groups.values().any(N::holds_only_copies)
+    }
+
     fn configured_voters(config: &Self::Config, members: &Members) -> Option<Members> {
         config.groups.values().find_map(|its| N::configured_voters(its, members))
     }

@@ -111,7 +111,7 @@ fn single_node_with_an_outdated_or_missing_database_or_log_refuses_to_start() {
 
     fs::remove_dir_all(nodes.data(1).join("journal")).expect("removal");
     nodes.start(1);
-    nodes.failure(1);
+    assert!(nodes.failure(1).contains("the only replica of its data, but has no journal"));
     assert!(table.join("0.jnl").exists());
 }
 

@@ -22,6 +22,7 @@ pub(crate) trait Protocol: Send {
     fn settings(&self, members: &Members) -> Settings;
     fn configured_voters(&self, members: &Members) -> Option<Members>;
     fn founders(&self) -> Option<Members>;
+    fn holds_only_copies(&self) -> bool;
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig>;
     fn validate_changed(&self, members: &Members) -> Result<(), InvalidConfig>;
 }
@@ -55,6 +56,10 @@ impl<N: Node> Protocol for Configured<N> {
 
     fn founders(&self) -> Option<Members> {
         N::founders(&self.0)
+    }
+
+    fn holds_only_copies(&self) -> bool {
+        N::holds_only_copies(&self.0)
     }
 
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {

@@ -194,7 +194,10 @@ impl Setup {
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         if members.count() == 1 && file.changes.entries().any(|it| it.0 != self.here) {
-            self.check_has_journal()?;
+            self.check_has_journal("the last member of its cluster")?;
+        }
+        if protocol.holds_only_copies() && self.has_lineage()? {
+            self.check_has_journal("the only replica of its data")?;
         }
         let claim = Claim::new(data_dir, &self, owner, is_joining)?;
         let (mut caller_checks, mut provisional_voters) = (Vec::<CallerCheck>::new(), None);
@@ -300,11 +303,16 @@ impl Setup {
         self.journal.as_deref().map(data_dir::is_log).transpose()
     }
 
-    /// Checks that a node whose peers were all forgotten has its journal. It would otherwise found that cluster again, without data.
-    fn check_has_journal(&self) -> Result<(), DataDirError> {
+    fn has_lineage(&self) -> Result<bool, DataDirError> {
+        let origin = self.directory.as_deref().map_or(Ok(None), disk::stored_origin)?;
+        Ok(origin.is_some_and(Origin::has_lineage))
+    }
+
+    /// Checks that a node has its journal, because it is `what`. It would otherwise serve its data as absent.
+    fn check_has_journal(&self, what: &str) -> Result<(), DataDirError> {
         let is_missing = self.has_log()? == Some(false);
         let Some(path) = self.directory.clone().filter(|_| is_missing) else { return Ok(()) };
-        let found = "the last member of its cluster, but has no journal".to_owned();
+        let found = format!("{what}, but has no journal");
         let expected =
             "the journal: put it back, or restore a backup into an empty directory".to_owned();
         Err(DataDirError::Foreign { path, found, expected })
