@@ -216,5 +216,6 @@ pub(super) fn check_replaced_majority(tester: &mut Tester) -> Outcome {
         site.empty(host);
         crate::acceptance::disks::rejoin(&site, id, host);
     }
-    tester.eventually(|| tester.expect("status", 1, &["A lost majority"])).map(drop)
+    let code = site.program.negative_code();
+    tester.eventually(|| tester.expect("status", code, &["A lost majority"])).map(drop)
 }
