@@ -195,3 +195,16 @@ fn nodes_are_notified_when_a_peer_crashes() {
         assert_eq!(told, heard);
     }
 }
+
+#[test]
+fn held_message_is_delivered_or_dropped_once() {
+    let mut sim = sim(2, 1);
+    sim.hold_messages();
+    assert_eq!(flood(&mut sim, 1, 2, 2), NONE);
+    let held = sim.held_messages().expect("messages are held");
+    let [first, second] = [0, 1].map(|place| held[place].number);
+    assert_eq!([sim.drop_held(first), sim.deliver_held(first)], [true, false]);
+    assert_eq!([sim.deliver_held(second), sim.drop_held(second)], [true, false]);
+    pass(&mut sim, 100);
+    assert_eq!(numbers(&sim, 2), all(2)[1..]);
+}

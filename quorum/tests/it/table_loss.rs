@@ -195,6 +195,37 @@ fn database_that_cannot_be_opened_is_replaced_only_if_it_is_damaged() {
     }
 }
 
+/// An engine that cannot set a table aside, so that a boot fails if it tries.
+struct Immovable(Fragile);
+
+impl Tables for Immovable {
+    fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
+        self.0.open(node)
+    }
+
+    fn create(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
+        self.0.create(node)
+    }
+
+    fn set_aside(&self, _: NodeId, _: &str) -> io::Result<()> {
+        Err(io::Error::other("immovable"))
+    }
+}
+
+#[test]
+fn rebuilt_database_is_not_deleted_if_its_log_is_lost() {
+    let tables = Fragile::seeded(6);
+    let config = small(Config::default(), &tables);
+    let mut rig = Rig::new(config.clone(), 3);
+    rig.fill(KEYS, "value", all);
+    swap_table(&mut rig, &tables, n(1), Rows::new());
+    rig.run(A_WHILE, all);
+    let rows = tables.copy(n(1));
+    let config = config.with_tables(Immovable(tables.clone()));
+    let refusal = boot(&config, 3, &[]).expect_err("it must be set aside").to_string();
+    assert!(refusal.contains("immovable") && tables.copy(n(1)) == rows, "{refusal}");
+}
+
 #[test]
 fn boot_refuses_a_log_that_is_older_than_the_database() {
     let config = small(Config::default(), &Fragile::seeded(4));

@@ -423,3 +423,31 @@ impl ConnectorEvents for Line {
         }));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_listed_node_that_replies_at_its_own_address_corrects_the_first_roster() {
+        let at = |host: u32| format!("db-{host}:1").parse::<Address>().unwrap();
+        let roster = |nodes: &[(u32, u32)]| {
+            Roster::configured(nodes.iter().map(|it| (NodeId::new(it.0), at(it.1))))
+        };
+        let (first, reached) = (at(1), at(9));
+        // The second node to reply has an id, and lists itself on a host.
+        for (id, host, expected) in [(2, 9, 9), (2, 8, 2), (3, 9, 2)] {
+            let reply = |id, address, roster| Reply {
+                id: NodeId::new(id),
+                address,
+                origin: Origin::Unnamed,
+                roster,
+            };
+            let replies = vec![
+                reply(1, &first, roster(&[(1, 1), (2, 2)])),
+                reply(id, &reached, roster(&[(id, host)])),
+            ];
+            assert_eq!(starting_roster(replies), Some(roster(&[(1, 1), (2, expected)])));
+        }
+    }
+}
