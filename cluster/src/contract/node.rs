@@ -156,7 +156,7 @@ pub trait Node: Sized + Send + 'static {
 
     /// Returns `true` if no peer has a copy of a node's data. The default is `false`.
     ///
-    /// A server then refuses a directory that has lost its journal, instead of booting the node without records.
+    /// A server then refuses a directory that has a lineage but no journal, instead of booting the node without records.
     fn holds_only_copies(_config: &Self::Config) -> bool {
         false
     }

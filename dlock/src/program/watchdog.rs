@@ -251,7 +251,7 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
     }
 }
 
-/// Returns the other children of the `dlock` that runs `job`. If it has died, the new parent's children are strangers.
+/// Returns the other children of the `dlock` that runs `job`. Returns none if that process has died.
 fn siblings(job: &str) -> Vec<Pid> {
     let Some(dlock) = job.split('-').next().and_then(tree::parse) else { return Vec::new() };
     let mut children = tree::main_children(dlock);
