@@ -12,6 +12,7 @@ use bully::protocol::{Bully, Elector, Reconfigurable, ReconfigurableConfig};
 use bully::{Belief, Config, Election, ElectionError, Leader};
 use clap::{CommandFactory, Parser};
 use cluster::call::{CallError, Caller};
+use cluster::cli::status::{self, NodeStatus};
 use cluster::cli::{
     ClusterArgs, Dev, EXIT_CODES, Exit, Logging, Manual, MembersArgs, Running, Serving, Trial,
     Unhealthy, fail, node, print, say, span, table,
@@ -193,22 +194,20 @@ fn election(cluster: &ClusterArgs) -> anyhow::Result<Election> {
 
 fn status(cluster: &ClusterArgs) -> anyhow::Result<()> {
     let remote = cluster.connect::<Bully>()?;
-    let nodes = remote.nodes(cluster.timeout);
-    let election = Election::new(Caller::over(remote), cluster.timeout);
-    // Query all nodes concurrently, so that an unresponsive node does not delay the others.
-    let asked: Vec<_> = nodes.into_iter().map(|(id, at)| (id, at, election.belief(id))).collect();
+    let election = Election::new(Caller::over(remote.clone()), cluster.timeout);
+    let nodes = status::ask_each(&remote, cluster.timeout, |id| election.belief(id));
     let (mut health, mut rows) = (Vec::new(), Vec::new());
-    for (id, at, call) in asked {
-        let belief = call.wait().map_err(anyhow::Error::from);
-        let leads = belief.as_ref().map(|belief| belief.leader == Some(id));
-        health.push(leads.map_err(exit));
-        let [says, epoch] = match belief {
-            Ok(Belief { leader, epoch }) => [believes(id, leader), epoch.get().to_string()],
+    for NodeStatus { id, address, reply, .. } in &nodes {
+        let leads = reply.as_ref().map(|belief| belief.leader == Some(*id));
+        health.push(leads.map_err(|error| exit(&error.clone().into())));
+        let [says, epoch] = match reply {
+            Ok(Belief { leader, epoch }) => [believes(*id, *leader), epoch.get().to_string()],
             Err(error) => [error.to_string(), String::new()],
         };
-        rows.push([id.to_string(), at.to_string(), says, epoch]);
+        rows.push([id.to_string(), address.to_string(), says, epoch]);
     }
     print(table(["node", "address", "says", "epoch"], &rows))?;
+    status::warn_of_problems(&nodes);
     anyhow::ensure!(
         health.iter().filter(|it| **it == Ok(true)).count() < 2,
         "several nodes lead: unless the leader has just changed, compare their options and `voters`"

@@ -317,7 +317,8 @@ impl Config {
         self
     }
 
-    /// Sets the maximum combined size of a key and its value, in bytes. Larger writes are rejected.
+    /// Sets the maximum combined size of a key and its value, in bytes. Larger writes are rejected. So are keys
+    /// above 8,191 KiB, which a listing could not return.
     ///
     /// The limit must not exceed [`Config::ENTRY_BYTES_MAX`]. If the nodes run as separate processes, an entry must
     /// also fit into a network frame (`cluster::net::Limits::frame_max`).

@@ -123,6 +123,16 @@ impl Request {
         }
     }
 
+    /// Returns the size of the key, if the request stores a value.
+    pub(crate) fn stored_key_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Put { key, .. }
+            | Self::Write { key, value: Some(_), .. }
+            | Self::Replace { key, value: Some(_), .. } => Some(key.as_str().len()),
+            _ => None,
+        }
+    }
+
     /// Creates a read that uses the store's R.
     pub fn get(key: impl Into<Key>) -> Self {
         Self::Get { key: key.into(), read_quorum: None }

@@ -256,7 +256,9 @@ pub trait Node: Sized + Send + 'static {
         Vec::new()
     }
 
-    /// Describes a condition that prevents the node from participating and may need an operator. Programs log the text.
+    /// Describes a condition that prevents the node from participating and may need an operator.
+    ///
+    /// Programs log the text. Meanwhile, threads and servers add the gauge `needs attention`, and `status` warns.
     fn problem(&self) -> Option<String> {
         None
     }

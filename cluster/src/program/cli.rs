@@ -27,6 +27,8 @@ mod problems;
 mod recover;
 mod redis;
 mod serving;
+#[doc(hidden)]
+pub mod status;
 mod table;
 mod values;
 

@@ -20,6 +20,8 @@ fn server_reports_its_problem_and_hands_over_only_as_a_leader() {
         server.hand_over();
         assert_eq!(server.ask(Ask::Count, LONG), Ok(Answer::Count(requests)));
         assert_eq!((server.problem().as_deref(), server.cluster()), (flag, &orders()));
+        let gauges = server.gauges().expect("it is up");
+        assert_eq!(gauges.contains(&("needs attention", 1)), flag.is_some(), "{gauges:?}");
         assert!(format!("{server:?}").contains(&server.addr().to_string()));
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use cluster::call::Caller;
+use cluster::cli::status::{self, NodeStatus};
 use cluster::cli::{
     ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, complain, node, print, say, table,
 };
@@ -23,33 +24,30 @@ impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let remote = self.cluster.connect::<LockNode>()?;
         let caller = Caller::over(Arc::clone(&remote) as Arc<dyn Port<LockNode>>);
-        // Query all nodes concurrently, so that an unresponsive node does not delay the others.
         let anything = Request::IsLocked { resource: "status".into() };
-        let ask = |(id, at)| (id, at, caller.call(id, anything.clone(), self.cluster.timeout));
-        let asked: Vec<_> = remote.nodes(self.cluster.timeout).into_iter().map(ask).collect();
+        let ask = |id| caller.call(id, anything.clone(), self.cluster.timeout);
+        let nodes = status::ask_each(&remote, self.cluster.timeout, ask);
         let (mut health, mut rows) = (Vec::new(), Vec::new());
-        for (id, at, call) in asked {
-            let answer = call.wait();
-            let answers = answer.is_ok();
-            health.push(answer.as_ref().map(Result::is_ok).map_err(Exit::of_call));
-            let said = match answer {
+        for node @ NodeStatus { id, address, reply, gauges, .. } in &nodes {
+            health.push(reply.as_ref().map(Result::is_ok).map_err(Exit::of_call));
+            let said = match reply {
                 Ok(Ok(_)) => "leads".to_owned(),
                 Ok(Err(Error::NotLeader { leader: Some(leader) })) => format!("follows {leader}"),
                 Ok(Err(Error::NotLeader { leader: None })) => "knows no leader".to_owned(),
                 Ok(Err(error)) => error.to_string(),
                 Err(error) => error.to_string(),
             };
-            let gauges = answers.then(|| remote.gauges(id, self.cluster.timeout)).flatten();
             if health.last() == Some(&Ok(true)) && gauges.as_deref().is_some_and(has_unlisted) {
                 complain!(
                     "warning: a member has no address, see the log of {id}: use `members add` or `members forget`"
                 );
             }
-            let counts = gauges.into_iter().flatten().find(|(name, _)| name == LockNode::COUNTS);
-            let counts = counts.map_or("", |(_, counts)| if counts == 1 { "yes" } else { "no" });
-            rows.push([id.to_string(), at.to_string(), said, counts.to_owned()]);
+            let counts = node.gauge(LockNode::COUNTS);
+            let counts = counts.map_or("", |counts| if counts == 1 { "yes" } else { "no" });
+            rows.push([id.to_string(), address.to_string(), said, counts.to_owned()]);
         }
         print(table(["node", "address", "says", "counts"], &rows))?;
+        status::warn_of_problems(&nodes);
         Unhealthy::check(&health).inspect_err(|it| it.suggest_recovery()).context("no node leads")
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster::AVAILABLE_PERCENT;
 use cluster::call::Caller;
+use cluster::cli::status::{self, NodeStatus};
 use cluster::cli::{ClusterArgs, Exit, Unhealthy, complain, print, say, span, table};
 use quorum::protocol::Reply;
 use quorum::{
@@ -94,22 +95,17 @@ impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let remote = self.cluster.connect::<Replica>()?;
         let store = Store::new(Caller::over(remote.clone()), self.cluster.timeout);
-        // Query all nodes concurrently, so that an unresponsive node does not delay the other replies.
-        let ask = |(id, at)| (id, at, store.status(id));
-        let asked: Vec<_> = remote.nodes(self.cluster.timeout).into_iter().map(ask).collect();
+        let nodes = status::ask_each(&remote, self.cluster.timeout, |id| store.status(id));
         let (mut health, mut rows, mut best) = (Vec::new(), Vec::new(), 0);
-        for (id, at, call) in asked {
-            let status = call.wait().map_err(anyhow::Error::from);
-            health.push(status.as_ref().map(|_| true).map_err(exit));
-            let [says, keys, hints, sees] = match status {
+        for node @ NodeStatus { id, address, reply, gauges, .. } in &nodes {
+            health.push(reply.as_ref().map(|_| true).map_err(|error| exit(&error.clone().into())));
+            let [says, keys, hints, sees] = match reply {
                 Ok(status) => {
                     let live = status.live.iter().filter(|(_, live)| *live);
                     let live: Vec<_> = live.map(|(node, _)| node.to_string()).collect();
                     // A node of an earlier release has no such gauge.
-                    let percent = remote.gauges(id, self.cluster.timeout).map_or(0, |gauges| {
-                        let gauge = gauges.into_iter().find(|(name, _)| name == AVAILABLE_PERCENT);
-                        gauge.map_or(100, |(_, percent)| percent)
-                    });
+                    let percent =
+                        gauges.as_ref().map_or(0, |_| node.gauge(AVAILABLE_PERCENT).unwrap_or(100));
                     best = best.max(percent);
                     let guarantee = format!("{:?}", status.guarantee).to_lowercase();
                     let says = match percent {
@@ -122,10 +118,11 @@ impl Status {
                 }
                 Err(error) => [error.to_string(), String::new(), String::new(), String::new()],
             };
-            rows.push([id.to_string(), at.to_string(), says, keys, hints, sees]);
+            rows.push([id.to_string(), address.to_string(), says, keys, hints, sees]);
         }
         let head = ["node", "address", "promises", "keys", "hints", "believes live"];
         print(table(head, &rows))?;
+        status::warn_of_problems(&nodes);
         Unhealthy::check(&health)?;
         anyhow::ensure!(best == 100, "no node has a quorum for all keys");
         Ok(())

@@ -8,9 +8,9 @@ use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
 use cluster::{InvalidConfig, NodeId};
 use quorum::admin::LayoutStatus;
-use quorum::{Answer, Replica, Request, Response, Store, StoreError};
+use quorum::{Answer, Error, Replica, Request, Response, Store, StoreError};
 
-use crate::layout::{NEEDS_ALL, TRY_AGAIN};
+use crate::layout::{NEEDS_ALL, TRY_AGAIN, list};
 use crate::program::client_commands::{self, Undecided};
 
 /// The interval between progress reports during a layout change.
@@ -112,7 +112,7 @@ fn abort(cluster: &ClusterArgs, store: &Store) -> anyhow::Result<()> {
         Ok(LayoutStatus { refused: Some(why), .. }) => anyhow::bail!("not aborted: {why}"),
         Ok(after) if after.number > status.number => show(&after),
         Ok(_) => anyhow::bail!("not aborted: the node does not know of the change yet; try again"),
-        Err(error) if error.is_without_effect() => Err(error.into()),
+        Err(error) if error.is_without_effect() => Err(explain(cluster, error)),
         Err(error) => Err(error).context(Undecided),
     }
 }
@@ -129,7 +129,7 @@ fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Re
             Ok(status) => (status, Some(error)),
             Err(_) => return Err(error).context(Undecided),
         },
-        Err(error) => return Err(error.into()),
+        Err(error) => return Err(explain(cluster, error)),
     };
     let has_begun = status.is_changing && leads_to(&status, holders);
     let mut checked = platform::now();
@@ -152,9 +152,31 @@ fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Re
     }
 }
 
-fn report_silent_nodes(cluster: &ClusterArgs) {
+/// Returns the nodes that do not reply.
+fn silent_nodes(cluster: &ClusterArgs) -> Vec<NodeId> {
     let replies = ask_each(cluster, None, &Request::layout(None), CONFIRM_TIMEOUT);
-    for (node, _) in replies.iter().flatten().filter(|it| it.1.is_err()) {
+    replies.into_iter().flatten().filter(|it| it.1.is_err()).map(|it| it.0).collect()
+}
+
+/// Adds the silent nodes to the `error` of a request that has not reached the majority that decides on layouts.
+fn explain(cluster: &ClusterArgs, error: StoreError) -> anyhow::Error {
+    let silent = match error {
+        StoreError::Refused(Error::Unavailable { .. } | Error::TimedOut { .. }) => {
+            silent_nodes(cluster)
+        }
+        _ => Vec::new(),
+    };
+    match silent[..] {
+        [] => error.into(),
+        _ => anyhow::Error::new(error).context(format!(
+            "the layout cannot change, because these nodes do not reply: {}; start or replace them",
+            list(&silent)
+        )),
+    }
+}
+
+fn report_silent_nodes(cluster: &ClusterArgs) {
+    for node in silent_nodes(cluster) {
         complain!(
             "{node} does not reply, and the change may need it: start or replace it, or use `layout --abort`"
         );

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::Context;
+use cluster::cli::status::{self, NodeStatus};
 use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
-use cluster::net::{Address, RosterChange};
+use cluster::net::RosterChange;
 use cluster::{NodeId, Role};
 use raft::protocol::{Kind, Raft};
 use raft::{Call, CallError, Change, Client, Configuration, WitnessRefusal};
@@ -35,23 +36,18 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let remote = self.whom.connect()?;
-        let nodes = remote.nodes(self.whom.timeout);
-        let client = Client::<Map>::over(remote).with_timeout(self.whom.timeout);
-        // Query all nodes concurrently, so that an unresponsive node does not delay the others.
-        let asked = nodes.into_iter().map(|(id, at)| (id, at, client.status(id)));
-        let wait = |(id, at, call): (_, _, Call<raft::Status>)| {
-            (id, at, call.wait().map_err(anyhow::Error::from))
-        };
-        let replies = Vec::from_iter(Vec::from_iter(asked).into_iter().map(wait));
+        let client = Client::<Map>::over(remote.clone()).with_timeout(self.whom.timeout);
+        let nodes = status::ask_each(&remote, self.whom.timeout, |id| client.status(id));
+        let replies = nodes.iter().map(|it| it.reply.as_ref());
         let leads = |status: &raft::Status| status.role == Role::Leader;
-        let health =
-            Vec::from_iter(replies.iter().map(|it| it.2.as_ref().map(leads).map_err(exit)));
-        let leaders = replies.iter().filter_map(|it| it.2.as_ref().ok()).filter(|it| leads(it));
+        let code = |error: &CallError| exit(&error.clone().into());
+        let health = Vec::from_iter(replies.clone().map(|it| it.map(leads).map_err(code)));
+        let leaders = replies.flatten().filter(|it| leads(it));
         let members = leaders.max_by_key(|it| it.term).map(|it| it.configuration.nodes());
-        let row = |(id, at, reply): &(NodeId, Address, anyhow::Result<raft::Status>)| {
+        let row = |NodeStatus { id, address, reply, .. }: &NodeStatus<raft::Status, CallError>| {
             let mut row: [String; 7] = Default::default();
             row[0] = id.to_string();
-            row[1] = at.to_string();
+            row[1] = address.to_string();
             match reply {
                 Ok(status) => {
                     row[2] = format!("{:?}", status.role).to_lowercase();
@@ -74,11 +70,11 @@ impl Status {
             }
             row
         };
-        let rows = Vec::from_iter(replies.iter().map(row));
-        let unlisted =
-            members.into_iter().flatten().find(|id| replies.iter().all(|it| it.0 != *id));
+        let rows = Vec::from_iter(nodes.iter().map(row));
+        let unlisted = members.into_iter().flatten().find(|id| nodes.iter().all(|it| it.id != *id));
         let head = ["node", "address", "role", "term", "commit", "applied", "known as"];
         print(table(head, &rows))?;
+        status::warn_of_problems(&nodes);
         if let Some(node) = unlisted {
             cluster::cli::complain!(
                 "warning: the member {node} has no address: use `members add` or `members forget`"

@@ -117,7 +117,7 @@ impl Unhealthy {
         if nodes.contains(&Ok(false)) {
             return Err(Self::Leaderless);
         }
-        let all_refuse = nodes.iter().all(|node| *node == Err(Exit::Refused));
+        let all_refuse = !nodes.is_empty() && nodes.iter().all(|node| *node == Err(Exit::Refused));
         Err(if all_refuse { Self::Refused } else { Self::Silent })
     }
 

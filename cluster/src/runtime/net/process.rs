@@ -37,7 +37,7 @@ use super::server::running::Running;
 use super::server::state::{self, ServerState};
 use super::transport::tls::Tls;
 use crate::runtime::lock;
-use crate::runtime::threads::mailbox::{Control, NodeReport};
+use crate::runtime::threads::mailbox::{Control, NEEDS_ATTENTION, NodeReport};
 #[cfg(doc)]
 use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED};
 use crate::{NodeState, Role};
@@ -258,6 +258,7 @@ impl Watch {
             ("ready", report.as_ref().is_some_and(|it| self.is_ready(it)).into()),
             ("leader", up.is_some_and(|it| it.role == Role::Leader).into()),
             ("epoch", up.map_or(0, |it| it.epoch.get())),
+            (NEEDS_ATTENTION, report.as_ref().is_some_and(|it| it.problem.is_some()).into()),
         ];
         let named = |(name, count): (&str, u64)| (name.to_owned(), count);
         let gauges = report.map(|it| it.gauges).unwrap_or_default();

@@ -106,6 +106,9 @@ impl<N: Node> Mail<N> {
     }
 }
 
+/// The name of the gauge that a host adds while its node has a [problem](crate::Node::problem).
+pub(crate) const NEEDS_ATTENTION: &str = "needs attention";
+
 /// A callback that receives a node's metrics by name, or `None` if the node is paused or down.
 pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + Send>;
 

@@ -12,7 +12,7 @@ use crate::telemetry::Metrics;
 /// The time for which nothing may happen, in seconds.
 const QUIET: u32 = 2;
 /// The gauges that count unfinished work, or something that is wrong.
-const ZERO: &str = "disk_replaced certificate_reload_failed catching_up non_voter learners witnesses unlisted_nodes \
+const ZERO: &str = "needs_attention disk_replaced certificate_reload_failed catching_up non_voter learners witnesses unlisted_nodes \
     snapshot_bytes_arrived snapshots_unreadable locks waiters lock_sessions requests_in_line hints operations suspected \
     layout_changes tombstones";
 /// The metrics that the heartbeats and the monitoring itself change.

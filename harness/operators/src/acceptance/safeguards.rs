@@ -12,6 +12,7 @@ mod quorums;
 mod recoveries;
 mod restores;
 mod skips;
+mod sole_replicas;
 mod voters;
 mod witnesses;
 
@@ -67,6 +68,9 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (has_log, ("the id of a lost node cannot be used again", recoveries::check_reused_id)),
         (has_log, ("a mistyped voter cannot be removed", restores::check_unlisted_voter)),
         (is_quorum, ("a layout change cannot be aborted", layouts::check_abort)),
+        (is_quorum, ("a layout change does not name the stopped nodes", layouts::check_stopped)),
+        (is_quorum, ("a sole replica serves without its journal", sole_replicas::check_journal)),
+        (is_quorum, ("a store of the spares goes unnoticed", sole_replicas::check_split)),
         (is_quorum, ("a change of the quorums is handled wrongly", quorums::check)),
         (is_raft, ("a change of a witness is handled wrongly", witnesses::check)),
         (is_raft, ("a deleted command is handled wrongly", skips::check)),

@@ -17,6 +17,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("ready", Gauge, "1 if /ready returns 200"),
     ("leader", Gauge, "1 if the node is the leader"),
     ("epoch", Gauge, "The current epoch or term; 0 in quorum"),
+    ("needs_attention", Gauge, "1 while the node has a problem that may need an operator; its log names the problem"),
     ("disk_replaced", Gauge, "1 while the node does not count because its disk was replaced"),
     ("certificate_expiry_timestamp_seconds", Gauge, "When the certificate in use or an intermediate expires, in Unix time"),
     ("certificate_reload_failed", Gauge, "1 while the certificate files cannot be read or used"),

@@ -4,7 +4,7 @@ use crate::runtime::store::{Store, StoreError};
 use crate::{Boot, ClockFault, DiskFault, NoAnswer, Node, NodeState, Now, Timestamp};
 
 use super::{DiskAccess, Host, Sync, Then, no_effects};
-use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::mailbox::{Control, Mail, NEEDS_ATTENTION};
 use crate::runtime::threads::scheduler::Until;
 
 impl<N: Node> Host<N> {
@@ -13,7 +13,8 @@ impl<N: Node> Host<N> {
             Control::State(reply) => reply.send(self.state(now)),
             Control::Gauges(tell) => {
                 let node = self.node.as_ref().filter(|_| !self.paused);
-                tell(node.map(N::gauges));
+                let problem = node.and_then(N::problem).map(|_| (NEEDS_ATTENTION, 1));
+                tell(node.map(|node| node.gauges().into_iter().chain(problem).collect()));
             }
             Control::Refusal(reply) => reply.send(self.setup.notice.refusal()),
             #[cfg(feature = "net")]

@@ -39,3 +39,23 @@ pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
     site.state().members.remove(&id);
     clients::probe(&site).map_err(anyhow::Error::msg)
 }
+
+/// Removes so many stopped nodes that some keys have no quorum. The change may fail or wait, but must name these nodes.
+pub(super) fn check_stopped(tester: &mut Tester) -> Outcome {
+    let (site, copies) = (tester.site.clone(), tester.site.members_min());
+    let members = tester.found(copies + copies / 2 + 1)?;
+    let (running, stopped) = members.split_at(copies);
+    tester.stop_all(stopped);
+    sleep(AGE);
+    let ids = Vec::from_iter(running.iter().map(|it| it.0.to_string()));
+    let change = site.begin(0, &format!("layout {}", ids.join(",")));
+    let result = tester.eventually(|| {
+        let output = change.output();
+        let named = String::from_iter(output.lines().filter(|it| it.contains("not reply")));
+        let is_named = |&(id, _): &(_, _)| named.contains(&format!("n{id}"));
+        ensure!(stopped.iter().all(is_named) && !running.iter().any(is_named), "{output}");
+        Ok(())
+    });
+    change.kill();
+    result
+}
