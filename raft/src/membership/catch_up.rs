@@ -37,7 +37,7 @@ pub(crate) struct CatchUp {
     pub(crate) joining: Vec<Joining>,
     /// The node that is being added as a learner.
     pub(crate) learner: Option<Joining>,
-    /// The heartbeat round that began with the request. A voter that acknowledges it was running after the request.
+    /// The heartbeat round that began with the request. A node that acknowledges it was running after the request.
     pub(crate) heartbeat: Round,
     pub(crate) round: u32,
     /// The last log index at the start of the round.
@@ -49,7 +49,7 @@ pub(crate) struct CatchUp {
 /// A new voter or learner, and whether it has replied since the change began.
 ///
 /// A reply other than a kind mismatch confirms that the node's disk is of the expected kind. An acknowledgement from
-/// before the change does not prove that the node is still running.
+/// before the change proves neither that, nor that the node is still running. It may arrive after the change has begun.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Joining {
     pub(crate) place: usize,
@@ -93,10 +93,11 @@ impl CatchUp {
         self.joining.iter().chain(&self.learner).map(|newcomer| newcomer.place)
     }
 
-    /// Records that the member at index `place` has accepted an append, or rejected it because of a log mismatch.
-    pub(crate) fn answered(&mut self, place: usize) {
+    /// Records that the member at index `place` has accepted an append of `round`, or rejected it because of a log
+    /// mismatch.
+    pub(crate) fn answered(&mut self, place: usize, round: Round) {
         for newcomer in self.joining.iter_mut().chain(&mut self.learner) {
-            newcomer.answered |= newcomer.place == place;
+            newcomer.answered |= newcomer.place == place && round >= self.heartbeat;
         }
     }
 

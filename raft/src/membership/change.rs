@@ -140,11 +140,11 @@ impl<S: StateMachine> Raft<S> {
         let answered = |place: usize| leadership.followers[place].matched > LogIndex::ZERO;
         let learner = learner.map(|place| Joining { place, answered: answered(place) });
         let (next, round) = (Box::new(next), 1);
-        let heartbeat = if self.config.check_quorum {
-            leadership.broadcast_round(now, self.config.lease().is_some())
-        } else {
-            Round::ZERO
-        };
+        leadership.reads.begin_round(now, self.config.lease().is_some());
+        let heartbeat = leadership.reads.round;
+        if self.config.check_quorum {
+            leadership.all_due();
+        }
         let catch_up = CatchUp { request, next, joining, learner, heartbeat, round, goal, since };
         leadership.change = Some(Ongoing::CatchUp(catch_up));
         leadership.retarget(&everyone);

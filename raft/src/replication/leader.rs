@@ -219,11 +219,7 @@ impl<S: StateMachine> Raft<S> {
                 return;
             }
         }
-        // Even a rejection confirms the round, because it carries this leader's term.
-        if round <= leadership.reads.round {
-            follower.round = follower.round.max(round);
-        }
-        leadership.heard_from(now, place);
+        leadership.heard_from(now, place, round);
     }
 
     /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and

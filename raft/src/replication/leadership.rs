@@ -175,11 +175,16 @@ impl Leadership {
         }
     }
 
-    /// Records that the member at index `place` has responded to an append or a snapshot chunk.
-    pub(crate) fn heard_from(&mut self, now: Now, place: usize) {
+    /// Records that the member at index `place` has responded to an append or a snapshot chunk of `round`. Even a
+    /// rejection confirms the round, because it carries this leader's term.
+    pub(crate) fn heard_from(&mut self, now: Now, place: usize, round: Round) {
+        let follower = &mut self.followers[place];
+        if round <= self.reads.round {
+            follower.round = follower.round.max(round);
+        }
         self.heard[place] = now.monotonic;
         match &mut self.change {
-            Some(Ongoing::CatchUp(catch_up)) => catch_up.answered(place),
+            Some(Ongoing::CatchUp(catch_up)) => catch_up.answered(place, follower.round),
             Some(Ongoing::Joint(_)) | None => {}
         }
     }

@@ -44,12 +44,9 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         let RoleState::Leader(leadership) = &mut self.role else { return };
-        leadership.heard_from(now, place);
+        leadership.heard_from(now, place, round);
         let follower = &mut leadership.followers[place];
         follower.silent = 0;
-        if round <= leadership.reads.round {
-            follower.round = follower.round.max(round);
-        }
         let ProgressState::Snapshot(transfer) = &mut follower.state else { return };
         if transfer.snapshot.id != id {
             return;

@@ -3,8 +3,7 @@
 use std::assert_matches;
 
 use raft::{
-    Appended, Change, Config, Error, Identity, Install, Installed, Message, Position, Reply, Round,
-    Term,
+    Appended, Change, Config, Error, Identity, Install, Installed, Message, Position, Reply, Term,
 };
 
 use crate::journal::Journal;
@@ -24,7 +23,7 @@ fn answer_for_n4(cluster: &mut ManualCluster, outcome: impl Fn(&Install) -> Inst
     let mut parts = 0;
     while !cluster.wires.is_empty() {
         let Wire { from, to, message } = cluster.wires.remove(0);
-        let (term, round, by) = (Term::new(1), Round::ZERO, Identity::default());
+        let (term, by) = (Term::new(1), Identity::default());
         let answer = match message {
             message if to != 4 => {
                 cluster.inject(from, to, message);
@@ -33,11 +32,11 @@ fn answer_for_n4(cluster: &mut ManualCluster, outcome: impl Fn(&Install) -> Inst
             Message::Install(install) => {
                 parts += usize::from(install.offset == 0 && !install.chunk.is_empty());
                 let (id, outcome) = (install.id, outcome(&install));
-                Message::Installed { term, round, id, outcome, by }
+                Message::Installed { term, round: install.round, id, outcome, by }
             }
             Message::Append(append) => {
                 let outcome = Appended::Refused { prev: append.prev.index, hint: Position::ZERO };
-                Message::Appended { term, round, outcome, by }
+                Message::Appended { term, round: append.round, outcome, by }
             }
             _ => continue,
         };

@@ -166,6 +166,27 @@ pub(crate) fn a_majority_holds_a_full_replica(config: Config<Journal>) {
 }
 
 #[test]
+fn late_acknowledgement_does_not_confirm_the_kind_of_a_disk() {
+    for config in [plain(), config()] {
+        for (witnesses, change) in [
+            (0, Change::AddWitness(n(4))),
+            (1, Change::AddVoter(n(4))),
+            (1, Change::AddLearner(n(4))),
+        ] {
+            let mut cluster = led(config.clone(), 4, witnesses);
+            let removal = cluster.change(1, Change::Remove(n(4)));
+            cluster.deliver_all(|wire| wire.from != 4);
+            cluster.assert_changed(removal, "voters=(1 2 3)");
+            assert!(!cluster.wires.is_empty(), "n4 acknowledges its removal");
+            let request = cluster.change(1, change);
+            cluster.deliver_all(|wire| wire.to != 4);
+            cluster.beat(1, &[2, 3, 4], LONG);
+            cluster.assert_failed(request, other_kind(4));
+        }
+    }
+}
+
+#[test]
 fn witness_receives_an_entry_only_after_another_full_replica() {
     witness_receives_entries_last(plain());
     witness_receives_entries_last(config());
