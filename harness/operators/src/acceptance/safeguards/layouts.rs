@@ -40,7 +40,7 @@ pub(super) fn check_abort(tester: &mut Tester) -> Outcome {
     clients::probe(&site).map_err(anyhow::Error::msg)
 }
 
-/// Removes so many stopped nodes that some keys have no quorum. The change may fail or wait, but must name these nodes.
+/// Stops nodes until some keys have no quorum, and then removes them. The change may fail or wait, but must name these nodes.
 pub(super) fn check_stopped(tester: &mut Tester) -> Outcome {
     let (site, copies) = (tester.site.clone(), tester.site.members_min());
     let members = tester.found(copies + copies / 2 + 1)?;
