@@ -97,6 +97,8 @@ pub struct Config {
     stale_bytes_max: usize,
     tables: Option<AnyTables>,
     memory_max: usize,
+    /// The maximum size of a new key. Only the program sets it, because a node does not know the size of its frames.
+    pub(crate) key_bytes_max: Option<usize>,
     pub(crate) trusts_disks: bool,
     /// Whether the node joins an existing store, and so must not bootstrap one.
     pub(crate) joins: bool,
@@ -129,6 +131,7 @@ impl Default for Config {
             stale_bytes_max: platform::limit("stale_bytes_max", 64 << 20, 1 << 10..=64 << 10),
             tables: None,
             memory_max: 256 << 20,
+            key_bytes_max: None,
             trusts_disks: false,
             joins: false,
             planted: Planted::default(),
@@ -317,11 +320,10 @@ impl Config {
         self
     }
 
-    /// Sets the maximum combined size of a key and its value, in bytes. Larger writes are rejected. So are keys
-    /// above 8,191 KiB, which a listing could not return.
+    /// Sets the maximum combined size of a key and its value, in bytes. Larger writes are rejected.
     ///
     /// The limit must not exceed [`Config::ENTRY_BYTES_MAX`]. If the nodes run as separate processes, an entry must
-    /// also fit into a network frame (`cluster::net::Limits::frame_max`).
+    /// also fit into a network frame (`cluster::net::Limits::frame_max`). A listing needs room for a key twice.
     #[must_use]
     pub fn with_entry_bytes_max(mut self, entry_bytes_max: usize) -> Self {
         self.entry_bytes_max = entry_bytes_max;

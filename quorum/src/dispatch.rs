@@ -24,7 +24,7 @@ use crate::mutants::{Bug, Mutant};
 use crate::repair::Repairer;
 use crate::repair::rebuild::Rebuilder;
 use crate::replica::LocalReplica;
-use crate::replica::scan::{FetchedPage, KEY_BYTES_MAX};
+use crate::replica::scan::FetchedPage;
 use crate::request::{Reply, Request, Status};
 use crate::storage::rewrite::Compaction;
 use crate::storage::spill::Spilled;
@@ -145,8 +145,10 @@ impl Router {
         if (reads_keys || body.access() == Access::Write) && env.is_excluded() {
             return env.out.respond_now(id, Err(Error::EXCLUDED));
         }
-        if let Some(bytes) = body.stored_key_bytes().filter(|&bytes| bytes > KEY_BYTES_MAX) {
-            let limit = KEY_BYTES_MAX.min(env.config.entry_bytes_max());
+        if let Some(limit) = env.config.key_bytes_max
+            && let Some(bytes) = body.stored_key_bytes().filter(|&bytes| bytes > limit)
+        {
+            let limit = limit.min(env.config.entry_bytes_max());
             return env.out.respond_now(id, Err(Error::TooLarge { bytes, limit }));
         }
         let write = |value| Change::Write { value, condition: None, time_to_live: None };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::call::Caller;
 use cluster::cli::{Failure, Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
-use cluster::net::owner_of;
+use cluster::net::{Limits, owner_of};
 use cluster::{InvalidConfig, Settings};
 use quorum::admin::Datacentre;
 use quorum::{Config, Keyspace, Level, Replica, Store};
@@ -147,6 +147,8 @@ impl Run {
             .with_entry_bytes_max((self.value_max as usize) << 20)
             .with_clock_drift_max(self.clock_drift_max)
             .with_timeout(timeout);
+        // A page of a listing may contain a key twice, and must fit into a frame.
+        config.key_bytes_max = Some(Limits::default().frame_max / 2 - 1024);
         if let Some(timeout) = self.timeout {
             let suspect_after = config.suspect_after().max(timeout / 2);
             config = config.with_suspect_after(suspect_after);

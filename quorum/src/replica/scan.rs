@@ -15,9 +15,6 @@ use crate::version::{Entry, Key, OpId, Version};
 /// The maximum number of keys in a page of a listing.
 pub(crate) const PAGE_KEYS: usize = 10_000;
 
-/// The maximum size of a key. A page of a listing may contain a key twice, and must fit into a frame of 16 MiB.
-pub(crate) const KEY_BYTES_MAX: usize = (8 << 20) - 1024;
-
 /// Returns the approximate maximum size of a page, so that a page does not delay the other messages of either node.
 pub(crate) fn page_bytes_max() -> usize {
     platform::limit("page bytes", 1 << 20, 128..=4096)

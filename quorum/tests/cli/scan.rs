@@ -103,3 +103,15 @@ fn scan_cursor_is_reusable_but_only_on_the_same_node() {
     let refused = asked(&dev, 2, &format!("SCAN {cursor}")).expect("an answer");
     assert!(refused.starts_with(&format!("-ERR invalid cursor {cursor}: expected 0")), "{refused}");
 }
+
+#[test]
+fn key_that_a_scan_could_not_return_is_refused_but_can_be_deleted() {
+    let dev = start(&[]);
+    answers(&dev, 0, "SET last 1", "+OK");
+    let (key, mut client) = (vec![b'k'; (8191 << 10) + 1], Client::of(&dev, 0));
+    let refused = client.ask(&[b"SET", &key, b""]);
+    assert!(refused.starts_with("-ERR") && refused.contains("8387584"), "{refused}");
+    assert_eq!(client.ask(&[b"DEL", &key]), ":0");
+    assert_eq!(client.ask(&[b"SET", &key[1..], b""]), "+OK");
+    assert_eq!(asked(&dev, 1, "DBSIZE").as_deref(), Some(":2"));
+}

@@ -95,21 +95,9 @@ fn entry_of_the_reported_size_limit_is_accepted_and_fits_into_a_message() {
 }
 
 #[test]
-fn key_that_a_listing_could_not_return_is_refused_but_can_be_deleted() {
+fn a_key_may_fill_an_entry() {
     let mut rig = Rig::new(Config::default(), 3);
-    let (name, limit) = ("k".repeat((8191 << 10) + 1), 8191 << 10);
-    let replace = Request::replace(&name, "", quorum::Context::all());
-    for put in Keyspace::ALL.iter().map(|it| Request::put(it.key(&name), "")).chain([replace]) {
-        let id = rig.request(n(1), put);
-        assert_matches!(rig.answer(id), Some(&Err(Error::TooLarge { limit: it, .. })) if it == limit);
-    }
-    rig.done(n(1), Request::delete(name.as_str()));
-    rig.done(n(1), Request::put(&name[1..], ""));
-    rig.done(n(1), Request::put("last", ""));
-    let id = rig.request(n(1), list("", 10));
-    rig.run(SETTLED, all);
-    let bytes = cluster::encoding::encoded_size(rig.answer(id).expect("a page"));
-    assert!((2 * limit..(16 << 20) - 64).contains(&bytes), "{bytes}");
+    rig.done(n(1), Request::put("k".repeat(rig.config.entry_bytes_max()), ""));
 }
 
 /// A coordinator that forgets unconfirmed writes must continue as a new writer.
