@@ -156,12 +156,16 @@ impl<N: Inner> Reconfigurable<N> {
     ) -> VoterReply {
         let config = self.core().config();
         let (planted, leads_end) = (*config.planted(), now + config.outlasts(config.lease()));
-        let silent = self.silent(&next, now);
-        // A set without a responsive majority would end the lease, and no leader could undo the change.
-        let lacks_majority = next.count() - silent.len() < next.majority();
-        if next != voters && (lacks_majority || silent.iter().any(|&it| !voters.contains(it))) {
+        let timeout = config.timeout();
+        if let Some(silent) = self.obstacles(&voters, &next, |at| now < at + timeout) {
+            self.requested = None;
             return VoterReply::Unreachable(silent);
         }
+        // A node may have stopped just before the request, so the change also waits for later acknowledgements.
+        self.requested.take_if(|it| it.0 != epoch);
+        let requested_at =
+            if next == voters { now } else { self.requested.get_or_insert((epoch, now)).1 };
+        let is_reachable = self.obstacles(&voters, &next, |at| requested_at < at).is_none();
         if !next.contains(self.core().id()) {
             self.step_core(out, |core, out| core.stand_aside(now, out));
         } else if self.stamp().epoch != epoch {
@@ -171,20 +175,28 @@ impl<N: Inner> Reconfigurable<N> {
                 self.inner.core_mut().volunteer_until(now);
                 return self.show();
             }
-            if self.next_change_at <= now {
-                self.next_change_at = leads_end;
+            if is_reachable && self.next_change_at <= now {
+                (self.next_change_at, self.requested) = (leads_end, None);
                 self.write(epoch, next, now, out);
             }
         }
         VoterReply::Pending
     }
 
-    /// Returns the other `nodes` that have not acknowledged this node within the timeout.
-    fn silent(&self, nodes: &Members, now: Timestamp) -> Vec<NodeId> {
-        let timeout = self.core().config().timeout();
-        let is_silent =
-            |it: &NodeId| self.acknowledged.get(it).is_none_or(|&at| at + timeout <= now);
-        nodes.others(self.core().id()).filter(is_silent).collect()
+    /// Returns the silent nodes of `next` if they prevent the change from `voters`. A node is silent unless the time of
+    /// its last acknowledgement `is_recent`.
+    fn obstacles(
+        &self,
+        voters: &Members,
+        next: &Members,
+        is_recent: impl Fn(Timestamp) -> bool,
+    ) -> Option<Vec<NodeId>> {
+        let is_silent = |it: &NodeId| self.acknowledged.get(it).is_none_or(|&at| !is_recent(at));
+        let silent = Vec::from_iter(next.others(self.core().id()).filter(is_silent));
+        // A set without a responsive majority would end the lease, and no leader could undo the change.
+        let lacks_majority = next.count() - silent.len() < next.majority();
+        let adds_silent_node = silent.iter().any(|&it| !voters.contains(it));
+        (next != voters && (lacks_majority || adds_silent_node)).then_some(silent)
     }
 
     fn show(&self) -> VoterReply {

@@ -89,6 +89,20 @@ fn change_that_needs_a_stopped_node_is_refused_and_leaves_the_released_records()
 }
 
 #[test]
+fn change_that_needs_a_node_is_refused_directly_after_its_crash() {
+    for (node, change) in [(n(1), Remove(n(2))), (n(4), Add(n(4)))] {
+        let mut sim = five::<Reconfigurable>();
+        voters(ask(&mut sim, Add(n(5))));
+        voters(ask(&mut sim, Remove(n(5))));
+        pass(&mut sim, 100);
+        sim.inject(&Fault::Crash { node }).unwrap();
+        assert_eq!(ask(&mut sim, change), VoterReply::Unreachable(vec![node]));
+        pass(&mut sim, 100);
+        assert_eq!(leaders(&sim), [3]);
+    }
+}
+
+#[test]
 fn majority_of_the_initial_voters_elects_no_leader_after_its_removal() {
     let mut sim = five::<Reconfigurable>();
     sim.inject(&Fault::Crash { node: n(1) }).unwrap();
