@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    Access, Boot, CATCHING_UP, CorruptRecords, Effect, Effects, EffectsOf, Epoch, Extended, Gate,
-    Input, InputOf, InvalidConfig, Members, Node, NodeId, Now, Redirect, Settings, Standing,
-    Timestamp,
+    Access, Boot, CATCHING_UP, CorruptRecords, Effect, Effects, EffectsOf, Extended, Gate, Input,
+    InputOf, InvalidConfig, Members, Node, NodeId, Now, Redirect, Settings, Standing, Timestamp,
 };
 
 use crate::config::Config;
@@ -39,8 +38,7 @@ pub struct Reconfigurable<N = Bully> {
     acknowledged: BTreeMap<NodeId, Timestamp>,
     /// The time by which every lease from before this node's last change has expired.
     next_change_at: Timestamp,
-    /// The epoch and the time of the first request for a change that this leader has neither written nor refused.
-    requested: Option<(Epoch, Timestamp)>,
+    requests: Option<change::Requests>,
 }
 
 /// The configuration of a [`Reconfigurable`] node.
@@ -153,7 +151,7 @@ impl<N: Inner> Node for Reconfigurable<N> {
             promise,
             acknowledged: BTreeMap::new(),
             next_change_at: Timestamp::ZERO,
-            requested: None,
+            requests: None,
         };
         node.forward(effects, out, N::split);
         let (voters, stamp) = (node.voters().cloned(), node.stamp());

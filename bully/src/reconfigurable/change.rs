@@ -33,6 +33,7 @@
 //! listed nodes, and starts again whenever it learns of a newer set.
 
 use std::cmp::Ordering;
+use std::time::Duration;
 
 use cluster::{EffectsOf, Epoch, Extended, Input, Members, NodeId, Now, Timestamp};
 
@@ -43,6 +44,29 @@ use crate::error::Error;
 use crate::message::Message;
 use crate::mutants::Bug;
 use crate::node::REST_TIMEOUTS;
+
+/// A series of requests for a change that the leader has neither written nor refused.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Requests {
+    epoch: Epoch,
+    first: Timestamp,
+    last: Timestamp,
+    /// Whether the last request has replaced an abandoned series.
+    is_restarted: bool,
+}
+
+impl Requests {
+    /// Adds a request at `now` to the `earlier` series, or starts a new series.
+    ///
+    /// A series is abandoned after a pause of `timeout`. The request after a restart continues the series even then, so
+    /// that a caller who always pauses makes progress.
+    fn after(earlier: Option<Self>, epoch: Epoch, now: Timestamp, timeout: Duration) -> Self {
+        let earlier = earlier.filter(|it| it.epoch == epoch);
+        let is_restarted = earlier.is_some_and(|it| !it.is_restarted && it.last + timeout <= now);
+        let first = earlier.filter(|_| !is_restarted).map_or(now, |it| it.first);
+        Self { epoch, first, last: now, is_restarted }
+    }
+}
 
 // Exchanging sets.
 impl<N: Inner> Reconfigurable<N> {
@@ -158,14 +182,15 @@ impl<N: Inner> Reconfigurable<N> {
         let (planted, leads_end) = (*config.planted(), now + config.outlasts(config.lease()));
         let timeout = config.timeout();
         if let Some(silent) = self.obstacles(&voters, &next, |at| now < at + timeout) {
-            self.requested = None;
+            self.requests = None;
             return VoterReply::Unreachable(silent);
         }
         // A node may have stopped just before the request, so the change also waits for later acknowledgements.
-        self.requested.take_if(|it| it.0 != epoch);
-        let requested_at =
-            if next == voters { now } else { self.requested.get_or_insert((epoch, now)).1 };
-        let is_reachable = self.obstacles(&voters, &next, |at| requested_at < at).is_none();
+        let requests = Requests::after(self.requests, epoch, now, timeout);
+        if next != voters {
+            self.requests = Some(requests);
+        }
+        let is_reachable = self.obstacles(&voters, &next, |at| requests.first < at).is_none();
         if !next.contains(self.core().id()) {
             self.step_core(out, |core, out| core.stand_aside(now, out));
         } else if self.stamp().epoch != epoch {
@@ -176,7 +201,7 @@ impl<N: Inner> Reconfigurable<N> {
                 return self.show();
             }
             if is_reachable && self.next_change_at <= now {
-                (self.next_change_at, self.requested) = (leads_end, None);
+                (self.next_change_at, self.requests) = (leads_end, None);
                 self.write(epoch, next, now, out);
             }
         }

@@ -102,6 +102,35 @@ fn change_that_needs_a_node_is_refused_directly_after_its_crash() {
     }
 }
 
+/// Sends `request` to the leader n3 once.
+fn ask_once(sim: &mut Sim<Reconfigurable>, request: VoterRequest) -> VoterReply {
+    sim.submit(n(3), request.into_request());
+    let response = sim.poll(sim.now() + STEP).unwrap().outcome.unwrap();
+    VoterReply::from_response(response).unwrap()
+}
+
+#[test]
+fn abandoned_change_does_not_hide_a_later_crash() {
+    let mut sim = five::<Reconfigurable>();
+    assert_eq!(ask_once(&mut sim, Add(n(4))), VoterReply::Pending);
+    pass(&mut sim, 100);
+    sim.inject(&Fault::Crash { node: n(1) }).unwrap();
+    assert_eq!(ask(&mut sim, Remove(n(2))), VoterReply::Unreachable(vec![n(1)]));
+    pass(&mut sim, 100);
+    assert_eq!(leaders(&sim), [3]);
+}
+
+#[test]
+fn change_completes_for_a_caller_who_polls_slowly() {
+    let mut sim = five::<Reconfigurable>();
+    let mut poll = |_| {
+        pass(&mut sim, 100);
+        ask_once(&mut sim, Add(n(4)))
+    };
+    let reply = (0..4).map(&mut poll).find(|it| *it != VoterReply::Pending);
+    assert_eq!(voters(reply.expect("a final reply")), [1, 2, 3, 4]);
+}
+
 #[test]
 fn majority_of_the_initial_voters_elects_no_leader_after_its_removal() {
     let mut sim = five::<Reconfigurable>();
