@@ -20,7 +20,7 @@ jobs:
           - name: tests
             only: test
           - name: conformance
-            only: threads,simulation,fresh-seeds,operators
+            only: simulation,fresh-seeds,operators
           - name: releases
             only: programs,archives
     uses: ./.github/workflows/steps.yml

@@ -80,13 +80,6 @@ pub(super) const DEFAULT: &[Step] = &[
         run: releases::archives,
     },
     Step {
-        name: "threads",
-        summary: "the failure suite on threads, and the drills on servers",
-        kind: Kind::RealTime,
-        needs: &[Build::Suite],
-        run: suite::threads,
-    },
-    Step {
         name: "simulation",
         summary: "the failure suite in the simulator",
         kind: Kind::Simulated,
@@ -131,6 +124,13 @@ pub(super) const FULL: &[Step] = &[
         kind: Kind::RealTime,
         needs: &[Build::Tests],
         run: suite::backends,
+    },
+    Step {
+        name: "threads",
+        summary: "the failure suite on threads, and the drills on servers",
+        kind: Kind::RealTime,
+        needs: &[Build::Suite],
+        run: suite::threads,
     },
     Step {
         name: "processes",
