@@ -68,8 +68,8 @@ pub(crate) enum PushOutcome {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ReadOutcome {
     Bytes(usize),
-    /// The read would block.
-    Nothing,
+    /// The read would block. Contains the received size of an incomplete TLS record.
+    Nothing(usize),
     /// The connection is closed.
     End,
 }
@@ -198,7 +198,7 @@ impl Connection {
                 Ok(0) => Ok(ReadOutcome::End),
                 Ok(count) => Ok(ReadOutcome::Bytes(count)),
                 Err(ConnectionError::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
-                    Ok(ReadOutcome::Nothing)
+                    Ok(ReadOutcome::Nothing(session.as_ref().map_or(0, Session::encrypted)))
                 }
                 Err(ConnectionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {
                     continue;

@@ -47,6 +47,10 @@ impl Tls {
 }
 
 impl Session {
+    pub(crate) fn encrypted(&self) -> usize {
+        match *self {}
+    }
+
     pub(crate) fn read(&mut self, _: &mut Stream, _: &mut [u8]) -> Result<usize, ConnectionError> {
         match *self {}
     }

@@ -11,7 +11,8 @@ use crate::net::refusal::{ConnectionError, Reason, Refused};
 /// The maximum number of consecutive reads from a connection before other connections are served.
 const READS_MAX: usize = 8;
 /// A partial frame must grow by [`GROWTH_MIN`] bytes within this time. After a damaged length, the following
-/// frames would otherwise disappear in a body that takes hours to complete.
+/// frames would otherwise disappear in a body that takes hours to complete. The length of a TLS record can be damaged
+/// too, so an incomplete record counts as a part of the frame.
 const GROWTH_PERIOD: Duration = Duration::from_secs(3);
 const GROWTH_MIN: usize = 16 << 10;
 /// The minimum interval between two results [`Progress::Growing`].
@@ -68,8 +69,14 @@ impl Reader {
         for _ in 0..platform::limit("reads per turn", READS_MAX, 1..=8) {
             match connection.read(room)? {
                 ReadOutcome::Bytes(count) => self.take(&room[..count], &mut each)?,
-                ReadOutcome::Nothing if self.partial.is_empty() => return Ok(Progress::Drained),
-                ReadOutcome::Nothing => return Ok(self.check_growth(platform::now())?),
+                ReadOutcome::Nothing(0) if self.partial.is_empty() => {
+                    // A TLS record may end without any part of a frame.
+                    self.period = None;
+                    return Ok(Progress::Drained);
+                }
+                ReadOutcome::Nothing(encrypted) => {
+                    return Ok(self.check_growth(self.partial.len() + encrypted, platform::now())?);
+                }
                 ReadOutcome::End => return Ok(Progress::End),
             }
         }
@@ -107,13 +114,14 @@ impl Reader {
         self.period.map(|it| it.start + GROWTH_PERIOD)
     }
 
-    /// Fails if the partial frame has grown too slowly in two consecutive periods. A pause of this process causes only one.
-    fn check_growth(&mut self, now: Instant) -> Result<Progress, Refused> {
-        let (size, reported_at) =
-            (self.partial.len(), self.period.map_or(now, |it| it.reported_at));
+    /// Fails if the partial frame has grown too slowly to `size` in two consecutive periods. A pause of this process
+    /// causes only one.
+    fn check_growth(&mut self, size: usize, now: Instant) -> Result<Progress, Refused> {
+        let reported_at = self.period.map_or(now, |it| it.reported_at);
         let next = Period { start: now, size, follows_slow_one: false, reported_at };
         let period = self.period.get_or_insert(next);
-        match next.size - period.size {
+        // A record shrinks when it is decrypted.
+        match size.saturating_sub(period.size) {
             GROWTH_MIN.. if now >= reported_at + REPORT_INTERVAL => {
                 *period = Period { reported_at: now, ..next };
                 return Ok(Progress::Growing);
@@ -198,23 +206,32 @@ mod tests {
         let (mut reader, mut each) = (Reader::new(budget.share(), 1000), |_: Frame<'_>| Ok(()));
         frame::append(Kind::Message, &vec![7u8; 100], 1000, &mut bytes).expect("a frame");
         reader.take(&bytes[..50], &mut each).expect("a partial frame");
-        reader.check_growth(Instant::now()).expect("a new period");
+        reader.check_growth(50, Instant::now()).expect("a new period");
         assert!(reader.take(&vec![0; bytes.len() - 50], &mut each).is_err());
         assert_eq!(reader.deadline(), None);
         reader.take(&bytes[..1], &mut each).expect("a shorter partial frame");
-        assert_eq!(reader.check_growth(Instant::now()).ok(), Some(Progress::Drained));
+        assert_eq!(reader.check_growth(1, Instant::now()).ok(), Some(Progress::Drained));
     }
 
     #[test]
     fn growth_is_reported_only_after_enough_bytes_and_time() {
         let (mut reader, start) = (Reader::new(Budget::new(0).share(), 0), Instant::now());
         let arrivals = [(0, 1), (9, GROWTH_MIN), (10, GROWTH_MIN), (19, GROWTH_MIN), (99, 1)];
+        let mut size = 0;
         let reported = arrivals.map(|(millis, count)| {
-            reader.partial.resize(reader.partial.len() + count, 0);
-            reader.check_growth(start + Duration::from_millis(millis)).ok()
+            size += count;
+            reader.check_growth(size, start + Duration::from_millis(millis)).ok()
                 == Some(Progress::Growing)
         });
         assert_eq!(reported, [false, false, true, false, false]);
+    }
+
+    #[test]
+    fn decrypted_record_may_shrink_the_frame() {
+        let (mut reader, now) = (Reader::new(Budget::new(0).share(), 0), Instant::now());
+        for size in [100, 90] {
+            assert_eq!(reader.check_growth(size, now).ok(), Some(Progress::Drained));
+        }
     }
 
     #[test]
@@ -222,9 +239,10 @@ mod tests {
         // Each arrival has the seconds since the start, and a number of bytes.
         let first_refused = |arrivals: &[(u64, usize)]| {
             let (mut reader, start) = (Reader::new(Budget::new(0).share(), 0), Instant::now());
+            let mut size = 0;
             arrivals.iter().position(|&(seconds, count)| {
-                reader.partial.resize(reader.partial.len() + count, 0);
-                reader.check_growth(start + Duration::from_secs(seconds)).is_err()
+                size += count;
+                reader.check_growth(size, start + Duration::from_secs(seconds)).is_err()
             })
         };
         assert_eq!(first_refused(&[(0, 40), (2, 40), (3, 40), (5, 40), (6, 40)]), Some(4));

@@ -3,6 +3,7 @@
 mod any_name;
 mod credentials;
 mod pem;
+mod records;
 mod remedy;
 
 use std::fmt;
@@ -18,6 +19,7 @@ use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnec
 
 use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
+use self::records::Records;
 use super::frame::A_FRAME;
 use crate::net::id::ClusterId;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
@@ -116,13 +118,13 @@ impl Tls {
     /// Creates a session for an inbound connection from a peer or a client.
     pub(crate) fn accept(&self) -> Result<Session, Refused> {
         let session = ServerConnection::new(self.loaded().accepting).map_err(refusal)?;
-        Ok(Session(Box::new(session.into())))
+        Ok(Session::new(session.into()))
     }
 
     pub(crate) fn connect(&self, cluster: &ClusterId, node: NodeId) -> Result<Session, Refused> {
         let name = server_name(&cluster.host_of(node))?;
         let session = ClientConnection::new(self.loaded().connecting, name).map_err(refusal)?;
-        Ok(Session(Box::new(session.into())))
+        Ok(Session::new(session.into()))
     }
 
     /// Creates a session to a node whose id is not known yet. The caller must check the certificate's name with
@@ -134,7 +136,7 @@ impl Tls {
         config.dangerous().set_certificate_verifier(Arc::new(AnyName { roots, algorithms }));
         config.enable_sni = false;
         let session = ClientConnection::new(config.into(), server_name("any")?).map_err(refusal)?;
-        Ok(Session(Box::new(session.into())))
+        Ok(Session::new(session.into()))
     }
 }
 
@@ -155,7 +157,10 @@ fn server_name(host: &str) -> Result<ServerName<'static>, Refused> {
 }
 
 /// The TLS state of a connection.
-pub(crate) struct Session(Box<Connection>);
+pub(crate) struct Session {
+    tls: Box<Connection>,
+    records: Records,
+}
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -164,19 +169,28 @@ impl fmt::Debug for Session {
 }
 
 impl Session {
+    fn new(tls: Connection) -> Self {
+        Self { tls: Box::new(tls), records: Records::default() }
+    }
+
+    /// Returns the number of received bytes that cannot be decrypted until the rest of their record arrives.
+    pub(crate) fn encrypted(&self) -> usize {
+        self.records.incomplete()
+    }
+
     /// Reads decrypted bytes into `room` and returns their number. Returns 0 if the connection was closed.
     pub(crate) fn read(
         &mut self,
         stream: &mut Stream,
         room: &mut [u8],
     ) -> Result<usize, ConnectionError> {
-        let tls = &mut *self.0;
+        let tls = &mut *self.tls;
         loop {
             match tls.reader().read(room) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return read.map_err(ConnectionError::Io),
             }
-            if tls.read_tls(stream)? == 0 {
+            if tls.read_tls(&mut self.records.follow(&mut *stream))? == 0 {
                 return Ok(0);
             }
             let processed = tls.process_new_packets();
@@ -193,17 +207,17 @@ impl Session {
     /// Flushes pending data, then buffers a prefix of `bytes`. Returns the number of bytes accepted.
     pub(crate) fn write(&mut self, stream: &mut Stream, bytes: &[u8]) -> io::Result<usize> {
         // Flush first, or the TLS buffer may be full.
-        flush(&mut self.0, stream)?;
-        self.0.writer().write(bytes)
+        flush(&mut self.tls, stream)?;
+        self.tls.writer().write(bytes)
     }
 
     pub(crate) fn flush(&mut self, stream: &mut Stream) -> io::Result<()> {
-        flush(&mut self.0, stream)
+        flush(&mut self.tls, stream)
     }
 
     /// Checks that the remote side's certificate is valid for `host`.
     pub(crate) fn is_for(&self, host: &str) -> Result<(), Refused> {
-        let certificate = self.0.peer_certificates().and_then(<[_]>::first);
+        let certificate = self.tls.peer_certificates().and_then(<[_]>::first);
         let certificate = certificate
             .ok_or_else(|| Refused::new(Reason::Certificate, "no certificate was presented"))?;
         let certificate = ParsedCertificate::try_from(certificate).map_err(refusal)?;
