@@ -85,9 +85,13 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
     for round in 0.. {
         let strays = Vec::from_iter(site.hosts(|it| it.is_enabled && !it.is_lost));
         let members = site.members();
+        let health = health::check(site);
+        if health.is_ok() {
+            correct_own_addresses(site);
+        }
         let are_lines_right =
             members.values().all(|&host| site.host(host, |it| it.line == it.right_line));
-        let problem = match health::check(site) {
+        let problem = match health {
             Ok(()) if are_lines_right && strays.len() == members.len() => break,
             Ok(()) => "a command line is wrong, or a removed node runs".to_owned(),
             Err(problem) => problem,
@@ -98,7 +102,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         site.note(format_args!("# repair: {problem}"));
         if round == ROUNDS / 2 {
             adopt_listed_ports(site);
-            correct_own_ports(site);
+            correct_own_addresses(site);
             restart_moved(site);
             restart_removed(site);
             restart_missing_spares(site);
@@ -145,16 +149,15 @@ fn adopt_listed_ports(site: &Site) {
     }
 }
 
-/// Corrects the lists that still have a member's own former port. A colleague has moved it during its first start.
-fn correct_own_ports(site: &Site) {
+/// Corrects the lists that still have a member's own former address, as the member's warning advises. A colleague has
+/// moved it during its first start, or during another move.
+fn correct_own_addresses(site: &Site) {
     for (id, host) in site.members() {
-        let right = format!("{id}={}", site.address(host));
-        let (name, _) = right.rsplit_once(':').expect("an address has a port");
+        let (prefix, address) = (format!("{id}="), site.address(host));
         site.host(host, |it| {
             let mut entries = option(&it.right_line, "--nodes").unwrap_or_default().split(',');
-            if let Some(own) = entries.find(|it| it.rsplit_once(':').is_some_and(|it| it.0 == name))
-            {
-                it.right_line = it.right_line.replace(own, &right);
+            if let Some(own) = entries.find_map(|it| it.strip_prefix(&prefix)) {
+                it.right_line = it.right_line.replace(own, &address);
             }
         });
     }
