@@ -10,7 +10,7 @@ use platform::thread::sleep;
 use crate::failure::Failure;
 use crate::operator::with_journal_of;
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, SECOND, Site, option};
+use crate::site::{DATA, HostId, Id, SECOND, Site, option, own_entry};
 use crate::{datacentres, health};
 
 const ROUNDS: usize = 8;
@@ -149,15 +149,14 @@ fn adopt_listed_ports(site: &Site) {
     }
 }
 
-/// Corrects the lists that still have a member's own former address, as the member's warning advises. A colleague has
-/// moved it during its first start, or during another move.
+/// Corrects the command lines that still have a member's own former address, as the member's warning or refusal advises.
+/// A colleague has moved it during its first start, or during another move.
 fn correct_own_addresses(site: &Site) {
     for (id, host) in site.members() {
-        let (prefix, address) = (format!("{id}="), site.address(host));
+        let address = site.address(host);
         site.host(host, |it| {
-            let mut entries = option(&it.right_line, "--nodes").unwrap_or_default().split(',');
-            if let Some(own) = entries.find_map(|it| it.strip_prefix(&prefix)) {
-                it.right_line = it.right_line.replace(own, &address);
+            if let Some((_, own)) = own_entry(&it.right_line).filter(|own| own.0 == id) {
+                it.right_line = it.right_line.replace(&own, &address);
             }
         });
     }

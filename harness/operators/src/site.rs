@@ -592,7 +592,7 @@ fn entry(word: &str) -> Option<(Id, String)> {
 }
 
 /// Returns the id and the address that the arguments of `run` give for the node itself.
-fn own_entry(line: &str) -> Option<(Id, String)> {
+pub(crate) fn own_entry(line: &str) -> Option<(Id, String)> {
     let value = |name| option(line, name);
     let id = value("--id")?.parse().ok()?;
     let listed = || value("--nodes")?.split(',').filter_map(entry).find(|it| it.0 == id);
