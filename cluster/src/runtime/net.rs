@@ -186,6 +186,8 @@ pub use server::builder::Builder;
 pub use server::handle::Server;
 pub(crate) use server::promotion;
 pub use transport::frame::PROTOCOL;
+#[cfg(feature = "cli")]
+pub(crate) use transport::tagged::link_gauge;
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]

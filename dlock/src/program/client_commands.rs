@@ -100,6 +100,9 @@ impl Member {
     fn commit(&self, request: Request) -> anyhow::Result<()> {
         let (caller, begun) = (self.cluster.caller::<LockNode>()?, platform::now());
         let leader = leader::find(&caller, self.cluster.timeout)?;
+        if matches!(request, Request::Remove { node } if node == leader) {
+            self.cluster.check_successors::<LockNode>(leader)?;
+        }
         let left = self.cluster.timeout.saturating_sub(platform::since(begun));
         caller.starting_at(leader).ask(request, left).wait()??;
         Ok(())

@@ -1,6 +1,7 @@
 //! The options that identify a cluster and its nodes.
 
 mod members;
+mod successors;
 
 use std::path::PathBuf;
 use std::sync::Arc;

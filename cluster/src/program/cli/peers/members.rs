@@ -12,8 +12,8 @@ use crate::{InvalidConfig, NodeId, UNLISTED_NODES};
 
 /// The delay between the attempts of [`ClusterArgs::retry`].
 const RETRY: Duration = Duration::from_millis(100);
-/// The time that the servers have for sending their rosters after a removal has failed.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a server has for sending its roster or its gauges during a removal.
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The arguments of the `members` command.
 #[derive(Clone, Debug, clap::Args)]
@@ -287,7 +287,7 @@ impl ClusterArgs {
     }
 }
 
-fn failure(error: RosterError) -> Failure {
+pub(super) fn failure(error: RosterError) -> Failure {
     Failure::system("change the nodes")(std::io::Error::other(error))
 }
 

@@ -249,7 +249,7 @@ impl<N: NetNode> Remote<N> {
     }
 
     /// Like [`gauges`](Self::gauges), but waits for a pending connection. The local node responds without gauges.
-    fn probe(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
+    pub(crate) fn probe(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
         let begun = platform::now();
         let is_connecting = || self.table.latest().get(node).is_some_and(|it| it.is_connecting());
         if self.local.as_ref().is_some_and(|it| it.id == node) {
@@ -299,6 +299,8 @@ impl<N: NetNode> Remote<N> {
 
     /// Returns the [gauges](crate::Node::gauges) of `node` by name. Returns `None` if the node is unreachable, runs in this
     /// process, or does not respond within `patience`.
+    ///
+    /// The server adds gauges of its own, such as one for the connection to each peer.
     pub fn gauges(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
         self.table.latest().get(node)?.ask_gauges()?.recv_timeout(patience).ok()
     }

@@ -249,7 +249,9 @@ impl Reception {
                 session.change_roster(self.inbox.gate(), tasks, frame)
             }
             Kind::GaugesRequest => {
-                if let Some(reply) = session.ask_gauges(self.inbox.gate(), frame)? {
+                if let Some(reply) =
+                    session.ask_gauges(self.inbox.gate(), self.peers.latest(), frame)?
+                {
                     match self.recovery.as_deref().and_then(Recovery::gauges) {
                         Some(gauges) => reply(Some(gauges)),
                         None => _ = self.inbox.control(Control::Gauges(reply)),

@@ -7,6 +7,7 @@ use crossbeam_channel::Sender;
 use serde::Serialize;
 
 use super::intake::{OpenRequest, RequestGate, RequestIntake};
+use super::peer_table::Peers;
 use super::roster_task::RosterTask;
 use super::unsent::Unsent;
 use crate::net::logging;
@@ -18,7 +19,7 @@ use crate::net::transport::budget::{Budget, Share};
 use crate::net::transport::connection::{Connection, PushOutcome};
 use crate::net::transport::context::NetContext;
 use crate::net::transport::frame::{self, Frame, Kind};
-use crate::net::transport::tagged::{GaugesFrame, RequestFrame, ResponseFrame};
+use crate::net::transport::tagged::{GaugesFrame, RequestFrame, ResponseFrame, link_gauge};
 use crate::runtime::lock;
 use crate::runtime::threads::mailbox::TakeGauges;
 use crate::{Access, NoAnswer, ReplyTo, Sink, TooLong};
@@ -166,6 +167,7 @@ impl Session {
     pub(crate) fn ask_gauges(
         self: &Arc<Self>,
         gate: &Arc<RequestGate>,
+        peers: &Peers,
         frame: &Frame<'_>,
     ) -> Result<Option<TakeGauges>, Refused> {
         let tag: u64 = frame::read(frame.body)?;
@@ -176,7 +178,13 @@ impl Session {
         }
         // The client gets no reply if a limit is exceeded.
         let Some(asked) = self.admit(gate, frame) else { return Ok(None) };
-        Ok(Some(Box::new(move |gauges| asked.client.send_gauges(tag, gauges))))
+        let links = peers.links().map(|(id, link)| (link_gauge(id), link.is_open().into()));
+        let links = Vec::from_iter(links);
+        Ok(Some(Box::new(move |gauges| {
+            let own = |(name, value): (&str, u64)| (name.to_owned(), value);
+            let all = gauges.map(|it| it.into_iter().map(own).chain(links).collect());
+            asked.client.send_gauges(tag, all);
+        })))
     }
 
     fn has(&self, role: Access) -> bool {
@@ -224,7 +232,7 @@ impl Session {
     }
 
     /// Sends the node's gauges to the client. The list is empty if the node is down.
-    fn send_gauges(&self, tag: u64, gauges: Option<Vec<(&'static str, u64)>>) {
+    fn send_gauges(&self, tag: u64, gauges: Option<Vec<(String, u64)>>) {
         let frame = GaugesFrame { tag, gauges: gauges.unwrap_or_default() };
         if let PushOutcome::NeedsFlush = self.connection.push(Kind::Gauges, &frame) {
             self.connection.flush();

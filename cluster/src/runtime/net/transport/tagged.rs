@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::NoAnswer;
+use crate::{NoAnswer, NodeId};
 
 /// A request, with the tag that identifies its response.
 #[derive(Serialize, Deserialize)]
@@ -23,4 +23,9 @@ pub(crate) struct ResponseFrame<P> {
 pub(crate) struct GaugesFrame<S> {
     pub(crate) tag: u64,
     pub(crate) gauges: Vec<(S, u64)>,
+}
+
+/// Returns the name of the gauge that a server adds for a listed `peer`. It is 1 while the server can send to that peer.
+pub(crate) fn link_gauge(peer: NodeId) -> String {
+    format!("connected to {peer}")
 }

@@ -8,6 +8,7 @@ use platform::thread::sleep;
 
 use super::{AGE, Outcome, Tester};
 use crate::acceptance::same;
+use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site};
 
 /// An id that no node has.
@@ -161,4 +162,42 @@ pub(super) fn check_mistyped_move(tester: &mut Tester) -> Outcome {
         refuse("has a new disk")?;
     }
     Ok(())
+}
+
+/// Removes the leader while a typing error separates the other two nodes, and again after the correction.
+pub(super) fn check_successors(tester: &mut Tester) -> Outcome {
+    let (site, mut others) = (tester.site.clone(), tester.found(3)?);
+    let (leader, _) = tester.leader()?;
+    others.retain(|it| it.0 != leader);
+    let [(id, host), (peer, _), ..] = others[..] else { bail!("too few members") };
+    let mut commands = vec![format!("members forget {leader}")];
+    match site.program {
+        Program::Raft => commands.extend(
+            [format!("remove {leader}"), format!("demote {leader}"), format!("voters {id},{peer}")]
+                .map(|it| format!("members {it}")),
+        ),
+        _ => commands.push(format!("remove {leader}")),
+    }
+    for entry in
+        [(peer, "10.0.0.90:7001".to_owned()), (MISTYPED, site.wanted_roster()[&peer].clone())]
+    {
+        let mut nodes = site.wanted_roster();
+        nodes.remove(&peer);
+        nodes.extend([entry]);
+        site.start(host, &site.line_with(id, nodes));
+        tester.await_ready(host)?;
+        for command in &commands {
+            let texts = ["cannot reach", &format!("n{id}"), &format!("n{peer}"), "check `--nodes`"];
+            tester.expect(command, site.program.negative_code(), &texts)?;
+        }
+        same("the leader", tester.leader()?.0, leader)?;
+    }
+    tester.start_listed(&[(id, host)]);
+    tester.await_ready(host)?;
+    let command = &commands[tester.rng.index(commands.len())];
+    tester.expect(command, 0, &[])?;
+    tester.eventually(|| {
+        let leads = |it: &&(Id, HostId)| site.metric(it.1, "cluster_leader") == Some(1);
+        others.iter().find(leads).map(drop).context("the leader has no successor")
+    })
 }
