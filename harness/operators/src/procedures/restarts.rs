@@ -6,7 +6,7 @@ use platform::thread::sleep;
 use super::machines::{change_layout, change_machine, move_member, new_member, pick_member};
 use crate::clients::{self, Clients, TTL};
 use crate::faults::short_or_long;
-use crate::operator::{EARLIER_CLUSTER, Operator, Stalled};
+use crate::operator::{EARLIER_CLUSTER, Operator, Stalled, has_peers};
 use crate::plan::{Mistake, Rarity};
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site};
@@ -103,7 +103,11 @@ fn clear(operator: &mut Operator, clients: &mut Clients) {
         site.host(host, |it| it.is_outlived = false);
         let old = site.machine(host).copy(DATA).map(|it| (EARLIER_CLUSTER, it));
         site.host(host, |it| (it.copies, it.set_aside) = (Vec::from_iter(old), None));
-        operator.stop(host);
+        // An enabled node restarts in the empty directory. Without peers, it cannot tell that from its first start.
+        match site.host(host, |it| has_peers(&it.line)) {
+            true => operator.stop(host),
+            false => _ = site.stop(host),
+        }
         operator.empty(host);
     }
 }
