@@ -65,10 +65,17 @@ impl<S: StateMachine> Raft<S> {
         leadership.retarget(&effective.everyone);
     }
 
-    /// Describes a node of the latest configuration that this node cannot address, if there is one.
+    /// Returns the nodes of the latest configuration that this node cannot address. A removed node has none, because it
+    /// receives no further configurations.
+    pub(crate) fn unlisted_members(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.configuration().nodes();
+        let is_member = nodes.contains(&self.id);
+        nodes.into_iter().filter(move |&it| is_member && !self.members.contains(it))
+    }
+
+    /// Describes one of the [unlisted members](Self::unlisted_members), if there is one.
     pub(crate) fn unlisted_member(&self) -> Option<String> {
-        let node =
-            self.configuration().nodes().into_iter().find(|&it| !self.members.contains(it))?;
+        let node = self.unlisted_members().next()?;
         let listed = self.members.as_slice();
         Some(format!(
             "{node} is in the configuration, but not in this node's list {listed:?}: add it or forget it"

@@ -213,14 +213,7 @@ impl<S: StateMachine> Raft<S> {
             (cluster::VOTERS, self.configuration().voters().len() as u64),
             ("learners", self.configuration().learners().len() as u64),
             ("witnesses", self.configuration().witnesses().len() as u64),
-            (
-                cluster::UNLISTED_NODES,
-                self.configuration()
-                    .nodes()
-                    .iter()
-                    .filter(|&&it| !self.members.contains(it))
-                    .count() as u64,
-            ),
+            (cluster::UNLISTED_NODES, self.unlisted_members().count() as u64),
         ]
     }
 }
