@@ -30,8 +30,8 @@ pub(crate) enum ChangeError {
     #[error("a cluster needs between 1 and {} voters", Members::MAX)]
     InvalidCount,
     #[error(
-        "the voters are unchanged, because the leader cannot reach {}: start each stopped node, and give an empty \
-         one `--join` in place of `--nodes`",
+        "the voters are unchanged, because the leader cannot reach {}: start each stopped node, give an empty \
+         one `--join` in place of `--nodes`, and check the addresses in every node's `--nodes`",
         list(.0)
     )]
     Unreachable(Vec<NodeId>),
