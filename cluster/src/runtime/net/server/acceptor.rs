@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use platform::net::{Event, Listener, Poller, Stream, Token};
 use rustc_hash::FxHashMap;
 
+use super::peer_table::Peers;
 use super::reception::{Party, Reception};
 use super::session::Session;
 use crate::NodeId;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
-use crate::net::roster::entries::Roster;
 use crate::net::transport::connection::Connection;
 use crate::net::transport::frame;
 use crate::net::transport::reactor::{Drain, LoopContext};
@@ -180,10 +180,17 @@ impl Acceptor {
         std::mem::take(&mut self.new_peers)
     }
 
-    pub(crate) fn send_to_clients(&self, roster: &Roster) {
+    /// Sends the new roster to the clients, and attaches the peers' connections to their links. A peer may have connected
+    /// before this node listed it.
+    pub(crate) fn follow(&self, peers: &Peers) {
         for inbound in self.inbound.values() {
             if let InboundState::Client(client) = &inbound.state {
-                client.send_roster(roster);
+                client.send_roster(&peers.roster);
+            }
+        }
+        for (&id, token) in &self.peers {
+            if let Some((link, inbound)) = peers.link(id).zip(self.inbound.get(token)) {
+                link.note_inbound(&inbound.connection);
             }
         }
     }

@@ -42,7 +42,7 @@ impl ServerHandler {
                 Some((id, Target { line: link.clone(), addresses }))
             };
             self.connectors.retarget(peers.roster.nodes().filter_map(target).collect());
-            self.acceptor.send_to_clients(&peers.roster);
+            self.acceptor.follow(peers);
         }
     }
 }
