@@ -187,7 +187,7 @@ pub use server::handle::Server;
 pub(crate) use server::promotion;
 pub use transport::frame::PROTOCOL;
 #[cfg(feature = "cli")]
-pub(crate) use transport::tagged::link_gauge;
+pub(crate) use transport::tagged::{LINK_GAUGE, link_gauge};
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]

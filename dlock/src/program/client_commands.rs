@@ -6,7 +6,8 @@ use anyhow::Context;
 use cluster::call::Caller;
 use cluster::cli::status::{self, NodeStatus};
 use cluster::cli::{
-    ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, complain, node, print, say, table,
+    ClusterArgs, Exit, MembersArgs, NewMember, NextVoters, Unhealthy, complain, node, print, say,
+    table,
 };
 use cluster::{NodeId, Port};
 use dlock::protocol::{Error, Request};
@@ -100,10 +101,12 @@ impl Member {
     fn commit(&self, request: Request) -> anyhow::Result<()> {
         let (caller, begun) = (self.cluster.caller::<LockNode>()?, platform::now());
         let leader = leader::find(&caller, self.cluster.timeout)?;
-        if matches!(request, Request::Remove { node } if node == leader) {
-            self.cluster.check_successors::<LockNode>(leader)?;
-        }
-        let left = self.cluster.timeout.saturating_sub(platform::since(begun));
+        let left = match request {
+            Request::Remove { node } => {
+                self.cluster.check_successors::<LockNode>(&NextVoters::Without(node), begun)?
+            }
+            _ => self.cluster.timeout.saturating_sub(platform::since(begun)),
+        };
         caller.starting_at(leader).ask(request, left).wait()??;
         Ok(())
     }

@@ -1,20 +1,18 @@
 //! The subcommands that send requests to a running cluster.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use cluster::cli::status::{self, NodeStatus};
-use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
+use cluster::cli::{
+    ClusterArgs, Exit, Named, NewMember, NextVoters, Unhealthy, node, print, say, table,
+};
 use cluster::net::RosterChange;
 use cluster::{NodeId, Role};
 use raft::protocol::{Kind, Raft};
 use raft::{Call, CallError, Change, Client, Configuration, WitnessRefusal};
 
 use crate::program::map::Map;
-
-/// The time that a node has for reporting whether it leads, before it loses its vote. The node may hang.
-const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn exit(error: &anyhow::Error) -> Exit {
     match error.downcast_ref() {
@@ -31,10 +29,6 @@ fn client(whom: &ClusterArgs) -> anyhow::Result<Client<Map>> {
     Ok(Client::over(whom.connect()?).with_timeout(whom.timeout))
 }
 
-fn leads(status: &raft::Status) -> bool {
-    status.role == Role::Leader
-}
-
 #[derive(clap::Args)]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -47,6 +41,7 @@ impl Status {
         let client = Client::<Map>::over(remote.clone()).with_timeout(self.whom.timeout);
         let nodes = status::ask_each(&remote, self.whom.timeout, |id| client.status(id));
         let replies = nodes.iter().map(|it| it.reply.as_ref());
+        let leads = |status: &raft::Status| status.role == Role::Leader;
         let code = |error: &CallError| exit(&error.clone().into());
         let health = Vec::from_iter(replies.clone().map(|it| it.map(leads).map_err(code)));
         let leaders = replies.flatten().filter(|it| leads(it));
@@ -268,35 +263,30 @@ impl Members {
     }
 
     fn commit(&self, change: Change) -> anyhow::Result<Arc<Configuration>> {
-        if let Some(leader) = self.retiring_leader(&change)? {
-            self.whom.check_successors::<Raft<Map>>(leader)?;
-        }
-        client(&self.whom)?.change(change.clone()).wait().map_err(|error| {
+        let left = match next_voters(&change) {
+            Some(next) => self.whom.check_successors::<Raft<Map>>(&next, platform::now())?,
+            None => self.whom.timeout,
+        };
+        client(&self.whom)?.with_timeout(left).change(change.clone()).wait().map_err(|error| {
             match explain(&change, &error) {
                 Some(explanation) => anyhow::Error::new(error).context(explanation),
                 None => error.into(),
             }
         })
     }
+}
 
-    /// Returns the leader if `change` takes its vote away.
-    fn retiring_leader(&self, change: &Change) -> anyhow::Result<Option<NodeId>> {
-        let loses_vote: &dyn Fn(&NodeId) -> bool = match change {
-            Change::Demote(node) | Change::Remove(node) | Change::Replace { old: node, .. } => {
-                &move |it| it == node
-            }
-            Change::Voters(nodes) => &move |it| !nodes.contains(it),
-            Change::AddLearner(_)
-            | Change::AddVoter(_)
-            | Change::AddWitness(_)
-            | Change::Promote(_)
-            | Change::Renew(_) => return Ok(None),
-        };
-        let (remote, timeout) = (self.whom.connect()?, ROLE_TIMEOUT.min(self.whom.timeout / 4));
-        let leaving = remote.nodes(timeout).into_iter().map(|it| it.0).filter(loses_vote);
-        let client = Client::<Map>::over(remote).with_timeout(timeout);
-        let calls = Vec::from_iter(leaving.map(|node| (node, client.status(node))));
-        Ok(calls.into_iter().find_map(|(node, call)| call.wait().ok().filter(leads).map(|_| node)))
+/// Returns the voters after `change`, if it may take a vote away.
+fn next_voters(change: &Change) -> Option<NextVoters> {
+    match *change {
+        Change::Demote(node) | Change::Remove(node) => Some(NextVoters::Without(node)),
+        Change::Replace { old, new } => Some(NextVoters::Replacing { old, new }),
+        Change::Voters(ref nodes) => Some(NextVoters::Exactly(nodes.clone())),
+        Change::AddLearner(_)
+        | Change::AddVoter(_)
+        | Change::AddWitness(_)
+        | Change::Promote(_)
+        | Change::Renew(_) => None,
     }
 }
 

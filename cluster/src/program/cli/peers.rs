@@ -14,6 +14,8 @@ use crate::net::{Address, ClusterId, NetNode, Remote, RemoteBuilder, Tls};
 use crate::{InvalidConfig, NodeId};
 
 pub use members::{MemberCommand, MembersArgs, NewMember};
+#[doc(hidden)]
+pub use successors::NextVoters;
 
 /// The environment variables that identify a cluster.
 pub(super) const VARIABLES: [&str; 5] =

@@ -56,6 +56,7 @@ pub(super) fn tests(site: &Site) -> Vec<Test> {
         (!is_bully, ("a typing error outlasts its correction", lists::check_correction)),
         (true, ("a running node is moved by mistake", lists::check_mistyped_move)),
         (has_log, ("a leader leaves without a successor", lists::check_successors)),
+        (has_log, ("a spare reports a forgotten voter", lists::check_spare)),
         (true, ("an edited address is handled wrongly", lists::check_own_address)),
         (!is_bully, ("new addresses beside `--join` are ignored", lists::check_move_of_all)),
         (is_bully, ("an edit of the voters is handled wrongly", voters::check_edits)),

@@ -11,7 +11,7 @@ use crate::net::{Address, NetNode, Remote, RosterChange, RosterError};
 use crate::{InvalidConfig, NodeId, UNLISTED_NODES};
 
 /// The delay between the attempts of [`ClusterArgs::retry`].
-const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// The time that a server has for sending its roster or its gauges during a removal.
 pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 

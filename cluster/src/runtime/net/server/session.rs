@@ -178,7 +178,9 @@ impl Session {
         }
         // The client gets no reply if a limit is exceeded.
         let Some(asked) = self.admit(gate, frame) else { return Ok(None) };
-        let links = peers.links().map(|(id, link)| (link_gauge(id), link.is_open().into()));
+        let links = peers
+            .links()
+            .map(|(id, link)| (link_gauge(id), u64::from(link.is_open() && link.is_calling())));
         let links = Vec::from_iter(links);
         Ok(Some(Box::new(move |gauges| {
             let own = |(name, value): (&str, u64)| (name.to_owned(), value);

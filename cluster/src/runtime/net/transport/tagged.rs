@@ -25,7 +25,11 @@ pub(crate) struct GaugesFrame<S> {
     pub(crate) gauges: Vec<(S, u64)>,
 }
 
-/// Returns the name of the gauge that a server adds for a listed `peer`. It is 1 while the server can send to that peer.
+/// The start of the name of each [`link_gauge`].
+pub(crate) const LINK_GAUGE: &str = "connected with";
+
+/// Returns the name of the gauge that a server adds for a listed `peer`. It is 1 while the connections in both directions
+/// are open.
 pub(crate) fn link_gauge(peer: NodeId) -> String {
-    format!("connected to {peer}")
+    format!("{LINK_GAUGE} {peer}")
 }

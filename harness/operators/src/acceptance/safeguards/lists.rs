@@ -7,7 +7,7 @@ use machines::Tree;
 use platform::thread::sleep;
 
 use super::{AGE, Outcome, Tester};
-use crate::acceptance::same;
+use crate::acceptance::{judge, same};
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site};
 
@@ -186,10 +186,20 @@ pub(super) fn check_successors(tester: &mut Tester) -> Outcome {
         nodes.extend([entry]);
         site.start(host, &site.line_with(id, nodes));
         tester.await_ready(host)?;
+        let texts =
+            ["are not connected", &format!("n{id}"), &format!("n{peer}"), "check `--nodes`"];
         for command in &commands {
-            let texts = ["cannot reach", &format!("n{id}"), &format!("n{peer}"), "check `--nodes`"];
             tester.expect(command, site.program.negative_code(), &texts)?;
         }
+        // The pause outlasts the command's wait for a reply, but not the leader's wait for an acknowledgement.
+        let paused = site.host(others[tester.rng.index(2)].1, |it| it.process.clone());
+        let paused = paused.context("the node does not run")?;
+        paused.set_frozen(true);
+        let command = site.begin(0, &commands[0]);
+        sleep(SECOND + SECOND / 10);
+        paused.set_frozen(false);
+        judge(&commands[0], site.finish(&command), site.program.negative_code(), &texts)
+            .context("during a pause")?;
         same("the leader", tester.leader()?.0, leader)?;
     }
     tester.start_listed(&[(id, host)]);
@@ -200,4 +210,21 @@ pub(super) fn check_successors(tester: &mut Tester) -> Outcome {
         let leads = |it: &&(Id, HostId)| site.metric(it.1, "cluster_leader") == Some(1);
         others.iter().find(leads).map(drop).context("the leader has no successor")
     })
+}
+
+/// Forgets a voter after another one has become a spare. The spare keeps the configuration that removed it.
+pub(super) fn check_spare(tester: &mut Tester) -> Outcome {
+    let (site, members) = (tester.site.clone(), tester.found(4)?);
+    let [(spare, host), (voter, _), ..] = members[..] else { bail!("too few members") };
+    let remove = if site.program == Program::Raft { "members remove" } else { "remove" };
+    tester.expect(&format!("{remove} {spare}"), 0, &[])?;
+    sleep(AGE);
+    tester.expect(&format!("members forget {voter}"), 0, &[])?;
+    tester.eventually(|| {
+        same("the spare's roster", stored_roster(&site, host)?.len(), members.len() - 1)
+    })?;
+    sleep(AGE);
+    ["cluster_needs_attention", "cluster_unlisted_nodes"]
+        .into_iter()
+        .try_for_each(|name| same(name, site.metric(host, name), Some(0)))
 }
